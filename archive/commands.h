@@ -25,7 +25,7 @@ struct arguments {
     const char *reason, *since;
     const char *overdue; /* a timeline whose last rehearsal may not have been recorded */
     uint64_t period_ms;
-    bool json, guesses_leases, deletes;
+    bool json, guesses_leases, allows_older_users, deletes;
     bool adds_text;   /* A listing has its text after the line of JSON. */
     bool is_for_keys; /* The caller uses no users, leases or v2 keys. */
 };

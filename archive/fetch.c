@@ -13,6 +13,8 @@
 #include "archive/reader/lone_file.h"
 #include "archive/rebuild/rebuild.h"
 #include "archive/format/findings.h"
+#include "lib/offsite/authority.h"
+#include "lib/offsite/settings.h"
 #include "lib/stream/pack.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -187,6 +189,46 @@ static enum status find_leases(struct fetch *f, struct io_error *e)
     return STATUS_OK;
 }
 
+/* Enabling makes no auth revision, and disabling does. */
+static bool has_later_users(int64_t auth_revision, bool auth_enabled, const struct manifest *than)
+{
+    return auth_revision > than->auth_revision ||
+           (auth_revision == than->auth_revision && auth_enabled && !than->auth_enabled);
+}
+
+/* Whether the head or a later backup shows that the users had changed by the moment. A revision lasts until
+ * the next one is made, but the backup's own revision or time means that backup. */
+static bool lacks_users_of_moment(const struct fetch *f)
+{
+    const struct plan *p = &f->plan;
+    const struct head *head = &p->timeline->head;
+    bool is_newest = f->args->to == NULL && f->reader.backup_name == NULL;
+    struct io_error ignored;
+    struct manifest m;
+
+    if (!is_newest && f->replay.revision == p->backup->revision && p->time_ms <= p->backup->time_ms)
+        return false;
+    if (f->replay.revision >= head->revision && (p->time_ms == 0 || p->time_ms >= head->until_ms) &&
+        has_later_users(head->auth_revision, head->auth_enabled, &f->manifest))
+        return true;
+    return p->latest != p->backup &&
+           manifest_get(f->reader.store, p->latest->name, &m, &ignored) == 0 &&
+           has_later_users(m.auth_revision, m.auth_enabled, &f->manifest);
+}
+
+static enum status check_users(const struct fetch *f, struct io_error *e)
+{
+    if (f->args->allows_older_users || f->args->is_for_keys || !lacks_users_of_moment(f))
+        return STATUS_OK;
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "users, roles or authentication had changed by that moment, but its backup, from "
+                  "%s, lacks the changes, so the restore could give back access that was revoked. "
+                  "Add --allow-older-users and repeat those changes before clients connect, or "
+                  "restore that backup exactly, without the later writes: use --to %" PRId64 "%s",
+                  moment_format(f->plan.backup->time_ms).text, f->plan.backup->revision,
+                  f->plan.timeline_flag.text);
+}
+
 /* A corrupt object may have been repaired, so it is tried. But a refusal does not recommend it. */
 static enum status make_plan(struct fetch *f, const struct moment *to, uint64_t lease_index,
                              struct io_error *e)
@@ -243,6 +285,8 @@ static enum status collect(struct fetch *f, struct io_error *e)
                       " had been made by %s, and later ones may have been too: the archive "
                       "knows only when it received them. Give --to a revision instead",
                       f->replay.revision, moment_format(f->plan.time_ms).text);
+    if (status == STATUS_OK)
+        status = check_users(f, e);
     return status == STATUS_OK ? find_leases(f, e) : status;
 }
 
@@ -259,9 +303,7 @@ static void warn_of_later_users(const struct fetch *f)
                 e.text);
         last = f->manifest;
     }
-    /* Enabling makes no auth revision, and disabling does. */
-    if (t->head.auth_revision > last.auth_revision ||
-        (t->head.auth_revision == last.auth_revision && t->head.auth_enabled)) {
+    if (has_later_users(t->head.auth_revision, t->head.auth_enabled, &last)) {
         last.auth_enabled = t->head.auth_enabled;
         last.auth_revision = t->head.auth_revision;
     }
@@ -399,6 +441,29 @@ static void print_context(const struct fetch *f, const struct timeline *t)
     putchar(']');
 }
 
+/* Whoever can write to the location can replace the settings that are stored with the CA. So a host gets
+ * the location as it was given, and those recipients in the settings that match the identity. */
+static void print_trusted_settings(const struct fetch *f)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
+    json_auto_t *registry = json_load_file(f->args->authority_output, 0, NULL);
+    json_auto_t *location = json_string(store_location(f->reader.store)), *own = json_array();
+    json_t *setting =
+        json_object_get(json_object_get(registry, "settings"), OFFSITE_REGISTRY_SETTING);
+    char error[OFFSITE_ERROR_BYTES];
+
+    if (location == NULL ||
+        offsite_settings_from_json(json_object_get(setting, "value"), &s, error) != 0)
+        return;
+    for (size_t i = 0; i < s.recipient_count; i++)
+        if (pack_is_own_recipient(s.recipients[i], buf_bytes(&f->reader.identity)))
+            json_array_append_new(own, json_string(s.recipients[i]));
+    fputs(",\"location\":", stdout);
+    json_dumpf(location, stdout, JSON_ENCODE_ANY);
+    fputs(",\"own_recipients\":", stdout);
+    json_dumpf(own, stdout, JSON_COMPACT);
+}
+
 static void print_json(const struct fetch *f)
 {
     const struct timeline *t = f->plan.timeline;
@@ -413,6 +478,8 @@ static void print_json(const struct fetch *f)
            scratch_size(&f->authority) > 0 ? "true" : "false");
     if (t != NULL)
         print_context(f, t);
+    if (scratch_size(&f->authority) > 0)
+        print_trusted_settings(f);
     puts("}");
 }
 

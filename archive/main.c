@@ -19,6 +19,7 @@ static const char usage[] =
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases] [--keys-only] [--credentials-file FILE]... [--period 8s]\n"
+    "           [--allow-older-users]\n"
     "       conclave-archive changes LOCATION [--since MOMENT] [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--settings FILE]\n"
     "--timeout DURATION limits the wait for an unavailable bucket (10m with a LOCATION).\n"
@@ -42,6 +43,7 @@ static const struct option options[] = {
     {"reason", required_argument, NULL, 'r'},
     {"overdue", required_argument, NULL, 'O'},
     {"guess-leases", no_argument, NULL, 'g'},
+    {"allow-older-users", no_argument, NULL, 'U'},
     {"keys-only", no_argument, NULL, 'k'},
     {"delete", no_argument, NULL, 'D'},
     {"json", no_argument, NULL, 'j'},
@@ -59,7 +61,7 @@ static const struct command {
     {"run", "sd", "aepu", command_run},
     {"check", "s", "ae", command_check},
     {"list", "l", "sjxFO", command_list},
-    {"fetch", "lo", "tnicsjgkFp", command_fetch},
+    {"fetch", "lo", "tnicsjgUkFp", command_fetch},
     {"backup", "sdenr", "", command_backup},
     {"rehearse", "lsdn", "pr", command_rehearse},
     {"note-trial", "lnt", "s", command_note_trial},
@@ -168,6 +170,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .overdue = given['O'],
                                       .period_ms = (uint64_t)period_ns / 1000000,
                                       .guesses_leases = given['g'] != NULL || given['k'] != NULL,
+                                      .allows_older_users = given['U'] != NULL,
                                       .is_for_keys = given['k'] != NULL,
                                       .deletes = given['D'] != NULL,
                                       .adds_text = given['x'] != NULL,

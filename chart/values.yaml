@@ -94,6 +94,7 @@ restore:
   to: ""
   timeline: ""
   guessLeases: false
+  allowOlderUsers: false
   # A Secret with private keys, and their names in it. Delete it after the restore.
   identitySecret: ""
   identityKeys: [backup.key]

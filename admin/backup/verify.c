@@ -133,6 +133,7 @@ int verify_offsite(const struct ctl_args *args)
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file"),
         .trust_dir = admin_path(ADMIN_TRUST_DIR),
+        .allows_older_users = true, /* The members back up such a change by themselves. */
         .wants_authority = true};
     json_auto_t *settings = NULL;
     CLEANUP(freep) char *identity = NULL;

@@ -44,6 +44,8 @@ struct archive_fetch archive_fetch_decode(struct arena *pool, const json_t *json
         .end_ms = field_number(json, "end_ms"),
         .has_ca_copy = field_flag(json, "authority"),
         .is_ca_lost = field_flag(json, "ca_lost"),
+        .location = decode_text(pool, json, "location"),
+        .own_recipients = decode_texts(pool, json, "own_recipients"),
         .timelines = decode_timelines(pool, json),
         .verbatim = decode_verbatim(pool, json),
     };

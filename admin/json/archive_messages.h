@@ -31,6 +31,8 @@ struct archive_fetch {
     int64_t end_ms;             /* of the timeline */
     bool has_ca_copy;           /* The stored CA was written to a file. */
     bool is_ca_lost;
+    const char *location;        /* With a CA: the given one, without the name of a backup. */
+    struct texts own_recipients; /* Those in the CA's settings that match the identity. */
     struct archive_timelines timelines; /* All that the location has. */
     const char *verbatim;               /* NULL if the report is empty. */
 };

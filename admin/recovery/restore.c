@@ -182,7 +182,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     json_auto_t *settings = NULL;
 
     if (source->authority != NULL)
-        return restore_ca_advise(m, source->authority, cluster_id, source->credentials_file);
+        return restore_ca_advise(m, source);
     if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
         return advise_without_settings(source, cluster_id);
     if (access_check(settings, admin_socket(&m->settings), &err) == 0)
@@ -200,6 +200,7 @@ static int run(const struct ctl_args *args)
         .moment = ctl_args_string(args, "to"),
         .timeline = ctl_args_string(args, "timeline"),
         .guesses_leases = ctl_args_bool(args, "guess-leases"),
+        .allows_older_users = ctl_args_bool(args, "allow-older-users"),
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file")};
     CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
@@ -256,6 +257,11 @@ static const struct ctl_flag flags[] = {
     MANAGED_FLAG_TEXT(
         "timeline",
         "the timeline to restore, if the location has several; each restore begins a new timeline"),
+    {.name = "allow-older-users",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage =
+         "restore even if users or roles had changed by that revision or time, and its backup lacks the changes"},
     {.name = "guess-leases",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

@@ -9,6 +9,7 @@
 #include "admin/host/scratch.h"
 #include "admin/offsite/succession.h"
 #include "admin/recovery/guard.h"
+#include "admin/recovery/restore_source.h"
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
 #include "lib/trust/files.h"
@@ -126,19 +127,41 @@ static void put_flag(struct buf *b, const char *flag, const char *value)
     buf_append_u8(b, '\'');
 }
 
-static void put_resumption(struct buf *b, const struct offsite_settings *s, const char *cluster_id,
-                           const char *credentials_file)
+/* Whoever can write to the location can plant a key there, or leave out all keys. */
+static void put_key_warning(struct buf *b, const struct offsite_settings *s,
+                            const struct texts *own)
 {
-    bool is_bucket = *s->location != '/';
+    CLEANUP(buf_fini) struct buf flags = BUF_INIT;
+
+    for (size_t i = 0; i < s->recipient_count; i++)
+        if (!texts_have(own, s->recipients[i]))
+            put_flag(&flags, "encrypt-to", s->recipients[i]);
+    if (flags.len > 0)
+        buf_appendf(
+            b,
+            "\n\nWARNING: these keys in the command below come from the location, and were NOT verified with --identity. Whoever can write to the location could have added them, so remove each key that you do not know:%.*s",
+            (int)flags.len, (const char *)flags.data);
+    if (s->recipient_count == 0)
+        buf_appendf(
+            b,
+            "\n\nWARNING: the settings in the location name no encryption key. Add --encrypt-to to the command below.");
+}
+
+static void put_resumption(struct buf *b, const struct offsite_settings *s,
+                           const struct restore_source *source)
+{
+    const char *location = source->fetched.location, *credentials_file = source->credentials_file;
+    bool is_bucket = *location != '/';
     bool has_file = *credentials_file != '\0' && !starts_with(credentials_file, "/dev/");
     CLEANUP(freep) char *files = is_bucket && has_file ? xstrdup(credentials_file) : NULL;
 
+    put_key_warning(b, s, &source->fetched.own_recipients);
     buf_appendf(
         b,
         "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup",
         is_bucket && !has_file ? ", with the AWS_* variables set" : "");
-    put_flag(b, "to", s->location);
-    buf_appendf(b, " --continue %s", cluster_id);
+    put_flag(b, "to", location);
+    buf_appendf(b, " --continue %s", source->fetched.cluster_id);
     for (char *rest = files, *file; (file = strsep(&rest, "\n")) != NULL;)
         put_flag(b, "credentials-file", file);
     for (size_t i = 0; i < s->recipient_count; i++)
@@ -151,9 +174,9 @@ static void put_resumption(struct buf *b, const struct offsite_settings *s, cons
                 s->archive ? "" : " --archive=false");
 }
 
-char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id,
-                        const char *credentials_file)
+char *restore_ca_advise(const struct managed *m, const struct restore_source *source)
 {
+    json_t *authority = source->authority;
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf others = BUF_INIT;
     struct buf b = BUF_INIT;
@@ -171,7 +194,7 @@ char *restore_ca_advise(const struct managed *m, json_t *authority, const char *
             m->host.name, m->host.address);
     if (offsite_settings_from_json(registry_setting(authority, OFFSITE_REGISTRY_SETTING), &s,
                                    error) == 0)
-        put_resumption(&b, &s, cluster_id, credentials_file);
+        put_resumption(&b, &s, source);
     buf_append_u8(&b, '\0');
     return (char *)b.data;
 }

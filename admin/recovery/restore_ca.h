@@ -4,6 +4,8 @@
 
 #include "admin/membership/managed.h"
 
+struct restore_source;
+
 /* Whether this host's CA has certified no other host or client. */
 bool restore_ca_is_unused(const struct managed *m);
 bool restore_ca_is_related(const struct managed *m, const json_t *authority);
@@ -14,7 +16,6 @@ void restore_ca_warn_unrelated(const char *timeline);
 int restore_ca_check(const struct managed *m, json_t *authority, const char *expel);
 int restore_ca_install(const struct managed *m, json_t *authority, const char *cluster_id);
 /* What the operator has to do about application hosts and off-host backups; free(). */
-char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id,
-                        const char *credentials_file);
+char *restore_ca_advise(const struct managed *m, const struct restore_source *source);
 
 #endif

@@ -60,6 +60,7 @@ static int run(const struct ctl_args *args)
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file"),
         .guesses_leases = ctl_args_bool(args, "guess-leases"),
+        .allows_older_users = ctl_args_bool(args, "allow-older-users"),
         .trust_dir = admin_path(ADMIN_TRUST_DIR)};
     const char *path, *needless;
 
@@ -95,6 +96,10 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_LINES,
      .initial = "",
      .usage = "the file with the private key; may be repeated"},
+    {.name = "allow-older-users",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "restore a moment whose users or roles the backups lack"},
     {.name = "guess-leases",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

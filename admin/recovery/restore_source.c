@@ -59,7 +59,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
                                       {"--timeline", s->timeline},
                                       {"--identity", s->identity},
                                       {"--authority-output", s->wants_authority ? authority : ""}};
-    const char *words[15] = {"fetch", location, "--json", "--output", output};
+    const char *words[16] = {"fetch", location, "--json", "--output", output};
     json_auto_t *settings = trust_file_read_json(s->trust_dir, OFFSITE_SETTINGS_FILE, NULL);
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     json_auto_t *report = NULL;
@@ -79,7 +79,9 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
             words[count++] = options[i][1];
         }
     if (s->guesses_leases)
-        words[count] = "--guess-leases";
+        words[count++] = "--guess-leases";
+    if (s->allows_older_users)
+        words[count++] = "--allow-older-users";
     admin_progress("Fetching from %s.", location);
     status = access_run_archive(
         settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});

@@ -33,6 +33,7 @@ static const char usage[] =
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
     "  --timeline=N        the timeline to restore, if the location has several\n"
     "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
+    "  --allow-older-users  restore a moment whose users the location lacks; the same on every host\n"
     "  --identity=PATH     the private key of an encrypted backup; may be repeated\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
@@ -79,6 +80,8 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
             r->is_confirmed = true;
         else if (strcmp(argv[i], "--guess-leases") == 0)
             r->source.guesses_leases = true;
+        else if (strcmp(argv[i], "--allow-older-users") == 0)
+            r->source.allows_older_users = true;
         else
             argv[count++] = argv[i];
     }
@@ -353,9 +356,10 @@ static int confirm_moment(const struct restore *r)
     restore_source_explain(&r->source, r->data.data_dir);
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
-        "This host gets the data at %s. Restore the other members with --to %s --timeline %s%s.",
+        "This host gets the data at %s. Restore the other members with --to %s --timeline %s%s%s.",
         r->source.point, to, r->source.fetched.timeline,
-        r->source.guesses_leases ? " --guess-leases" : "");
+        r->source.guesses_leases ? " --guess-leases" : "",
+        r->source.allows_older_users ? " --allow-older-users" : "");
 }
 
 static int replace_data(struct restore *r)

@@ -248,12 +248,13 @@ static bool is_dated_at(const struct reader *r, const struct backup *b, int64_t 
 /* For a time, the newest backup before it, because a later one would have later users. One whose
  * object is missing counts too, because an earlier one would have earlier users. */
 static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
-                                          const struct moment *to, uint64_t lease_index)
+                                          const char *name, const struct moment *to,
+                                          uint64_t lease_index)
 {
     for (size_t i = t->backup_count; i-- > 0;) {
         const struct backup *b = &t->backups[i];
 
-        if ((r->backup_name == NULL || strcmp(b->name, r->backup_name) == 0) &&
+        if ((name == NULL || strcmp(b->name, name) == 0) &&
             (to->time_ms != 0 ? was_made_by(t, b, to->time_ms) : b->revision <= to->revision) &&
             !(b->revision == to->revision && has_later_leases(r, b, lease_index)))
             return b;
@@ -298,7 +299,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
         to.revision = all.end;
     if (is_newest && r->backup_name == NULL && check_newest(ret, &all, e) != 0)
         return STATUS_NOT_RESTORABLE;
-    ret->backup = choose_backup(r, t, &to, lease_index);
+    ret->backup = choose_backup(r, t, r->backup_name, &to, lease_index);
     if (ret->backup == NULL && lease_index != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "timeline %s has no backup from before %" PRId64 "@%" PRIu64, t->id.text,
@@ -314,6 +315,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
             span = &all.list[i];
     if (span == NULL || !span_has(span, &to))
         return refuse_moment(ret, &all, &to, e);
+    ret->latest = choose_backup(r, t, NULL, &to, lease_index);
     ret->time_ms = to.time_ms;
     ret->lease_index =
         to.time_ms != 0 || (is_newest && r->backup_name == NULL) ? UINT64_MAX : lease_index;

@@ -48,6 +48,9 @@ spec:
     {{- if .guessLeases }}
     - --guess-leases
     {{- end }}
+    {{- if .allowOlderUsers }}
+    - --allow-older-users
+    {{- end }}
     env:
     {{- include "conclave.env" (list $ "restore") | nindent 4 }}
     {{- range .extraEnv | default $.Values.backup.extraEnv }}
@@ -68,7 +71,7 @@ spec:
     {{- include "conclave.mounts" $ | nindent 4 }}
   {{- else if or .to .timeline }}
     {{- fail "restore.to and restore.timeline need restore.location. Without it, the cluster would start empty." }}
-  {{- else if and $.Release.IsInstall (or (not (kindIs "bool" .location)) .identitySecret .existingSecret .extraEnv .guessLeases) }}
+  {{- else if and $.Release.IsInstall (or (not (kindIs "bool" .location)) .identitySecret .existingSecret .extraEnv .guessLeases .allowOlderUsers) }}
     {{- fail "restore.location is empty, so the cluster would start empty. Name the location, or remove all values below restore." }}
   {{- end }}
   {{- end }}

@@ -278,6 +278,23 @@ int pack_check_recipient(const char *recipient, struct io_error *e)
     return io_fail(e, IO_FAILED, "age does not accept the recipient; is the public key complete?");
 }
 
+bool pack_is_own_recipient(const char *recipient, struct bytes identity)
+{
+    const struct pack_options o = {.recipients = &recipient, .recipient_count = 1};
+    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
+    CLEANUP(source_freep) struct source *s = NULL;
+    struct io_error e;
+
+    /* A plugin's recipient has the form age1NAME1DATA, and DATA never has a 1. */
+    if (keys_split_public(recipient, &keys, &e) < 0 || count_nuls(&keys) != 1 ||
+        (starts_with(recipient, "age1") && strchr(recipient + strlen("age1"), '1') != NULL))
+        return false;
+    s = pack(source_of_bytes(BYTES_LIT("probe")), &o, &e);
+    if (s != NULL)
+        s = unpack(s, "", identity, &e);
+    return s != NULL && source_copy(s, -1, "", &e) == 0;
+}
+
 const char *pack_suffix(const struct pack_options *o)
 {
     if (o->recipient_count != 0)

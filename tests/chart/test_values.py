@@ -113,6 +113,8 @@ def test_commands_of_backup_and_restore():
         "archive": ["conclave", "backup", "--serve", "--to=s3://bucket/prod", "--encrypt-to=age1a", "--encrypt-to=ssh-ed25519 b",
                     "--keep=7", "--interval=24h", "--compress=true", "--archive=true"],
         "restore": ["conclave", "restore", "s3://bucket/old", "--to=2000000000", "--identity=/etc/conclave-identity/backup.key"]})
+    allowed = render(restore={"location": "s3://bucket/old", "allowOlderUsers": True}).containers()["restore"]
+    expect("a restore with older users", allowed["args"], ["s3://bucket/old", "--allow-older-users"])
     expect("the restore's credentials", containers["restore"]["envFrom"], [{"secretRef": {"name": "bucket", "optional": True}}])
 
 

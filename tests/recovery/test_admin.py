@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket
+from tests.lib.wire.protobuf import msg
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 # Stands in for systemctl. Only the unit conclave-archive is ever asked for.
@@ -171,6 +172,23 @@ def test_bucket_is_set_up_changed_and_restored_from():
         until("the reports end", lambda: "offsite" not in h.json("status"), pause_s=0.2)
         h.refuses(1, "--no-encryption", "backup", "--to", bucket.url(), env=bucket.environment())
         expect("files with the secret", subprocess.run(["grep", "-rlF", SECRET_ACCESS_KEY, h.root], capture_output=True).stdout, b"")
+
+
+def test_restore_with_older_users_needs_a_flag():
+    with host() as h, Bucket() as bucket, h.member.client() as client:
+        client.put("key", "first")
+        h.run("backup", "--to", bucket.url(), env=bucket.environment())
+        bucket.inject("deny", r"^PUT .*\.db\.zst$")
+        client.put("key", "second")
+        client.call("Auth/RoleAdd", msg((1, "role")))
+        until("a trial succeeds with a warning", lambda: "roles were changed" in (said := h.run("backup", "--verify"))
+              and "restore of revision 3 " in said, pause_s=0.2)
+        h.member.stop()
+        said = h.run("restore", bucket.url(), status=1)
+        expect(said, "--allow-older-users" in said)
+        h.refuses(0, "data at revision 2 ", "restore", bucket.url(), *re.search(r"use (--to) (\d+)", said).groups())
+        h.refuses(0, " --allow-older-users.", "restore", bucket.url(), "--allow-older-users")
+        expect("the value", h.value(), b"second")
 
 
 def test_restore_reads_pipes_and_packed_files():

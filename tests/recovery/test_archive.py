@@ -381,7 +381,7 @@ def test_retention():
         archiver.expect_not_logged(SECRET_ACCESS_KEY)
 
 
-def test_fetch_warns_of_later_users():
+def test_fetch_refuses_older_users_and_warns_of_later_ones():
     """At first only the head knows of the changes, and then a later backup."""
     with Bucket() as bucket, Cluster(1, ["--bcrypt-cost=4"]) as cluster, Site(cluster.start(), bucket) as site, cluster.client() as client:
         site.check(cluster.members[0])
@@ -392,12 +392,24 @@ def test_fetch_warns_of_later_users():
         bucket.inject("deny", r"^PUT .*\.db\.zst$")
         archiver.reach(put(client, "key"))
         client.call("Auth/RoleAdd", msg((1, "role")))
-        until("the change of roles is reported", lambda: "roles were changed" in site.fetch()["stderr"], pause_s=POLL_S)
+        allowed = "--allow-older-users"
+        until("the change of roles is reported", lambda: "roles were changed" in site.fetch(None, allowed)["stderr"], pause_s=POLL_S)
+        for moment in None, 3:
+            said = site.refusal(moment)
+            expect(said, (allowed in said, said.endswith("use --to 1\n")), (True, True))
+        for moment in 1, 2, at(site.backups()[0]["time_ms"]):
+            expect(f"{moment} needs no flag", "roles were changed" in site.fetch(moment)["stderr"])
+        expect("the keys need no flag", site.fetch(None, "--keys-only")["revision"], 3)
         cluster.enable_auth()
-        until("authentication is reported", lambda: "authentication was enabled" in site.fetch()["stderr"], pause_s=POLL_S)
+        until("authentication is reported", lambda: "authentication was enabled" in site.fetch(None, allowed)["stderr"], pause_s=POLL_S)
         bucket.heal()
-        until("a backup has the users", lambda: "Warning" not in site.fetch()["stderr"], pause_s=POLL_S)
+        until("a backup has the users", lambda: "Warning" not in site.fetch(None, allowed)["stderr"], pause_s=POLL_S)
+        expect("the newest state needs no flag", site.fetch()["revision"], 3)
         expect("an earlier moment lacks them", "authentication was enabled" in site.fetch(2)["stderr"])
+        last, older = site.backups()[-1], "s3://backups/" + min(key for key in bucket.keys() if key.endswith(".db.zst"))
+        expect("an older backup alone", site.fetch(location=older)["revision"], 1)
+        archiver.reach(3, last["time_ms"] + 1)
+        expect("a time that a later backup has", allowed in site.refusal(at(last["time_ms"]), location=older))
 
 
 def wrong_clock(offset):
@@ -482,6 +494,18 @@ def test_encryption_and_the_ca():
         archiver.start()
         until("a backup without encryption", lambda: not site.backups()[-1]["encrypted"], pause_s=POLL_S)
         expect("a CA that is no longer kept current is withheld", fetched_version(), False)
+
+
+def test_stored_recipients_are_checked_against_the_identity():
+    with running() as (site, archiver, _):
+        keys = [new_key(f"{site.dir}/{name}.key") for name in ("own", "planted")]
+        stored = {"location": "/mnt/planted", "recipients": [*keys, " ".join(keys)]}
+        replace_json(f"{site.dir}/registry.json", {"keys": {}, "settings": {"offsite": {"value": stored, "version": 1}}})
+        site.set(recipients=keys[:1])
+        until("a backup has the CA", lambda: archiver.status()["has_authority"] and site.backups()[-1]["encrypted"], pause_s=POLL_S)
+        site.identity = ["--identity", f"{site.dir}/own.key"]
+        report = site.fetch(None, "--authority-output", f"{site.dir}/ca.json", location=site.files("*/backups/0*.age")[-1])
+        expect("what the restore may suggest", (report["location"], report["own_recipients"]), (site.location, keys[:1]))
 
 
 def test_timelines():

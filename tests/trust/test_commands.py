@@ -824,11 +824,13 @@ def test_interrupted_restore_of_a_ca_is_repeated():
         shutil.copytree(e.prefix / "libexec/conclave", helpers, copy_function=os.symlink, ignore=lambda *_: ["conclave-archive"])
         (helpers / "conclave-archive").write_text(
             f'#!/bin/sh\ncp {BACKUP} "$5"\n[ "$6" != --authority-output ] || cp {e.dir}/ca "$7"\n'
-            """echo '{"revision": 1, "cluster_id": "7", "authority": true}'\n""")
+            f"cat {e.dir}/report\n")
+        (e.dir / "report").write_text(json.dumps({"revision": 1, "cluster_id": "7", "authority": True, "location": "/mnt/it's",
+                                                  "own_recipients": ["ssh-ed25519 A Jo's"]}))
         (helpers / "conclave-archive").chmod(0o755)
         (e.dir / "ca").write_text("{}")
         expect("the refusal of an empty CA", "stored CA is corrupt" in restore(new), True)
-        insist(lambda: n1.ask("offsite", settings={"location": "/mnt/it's", "recipients": ["ssh-ed25519 A Jo's"]}))
+        insist(lambda: n1.ask("offsite", settings={"location": "/mnt/planted", "recipients": ["ssh-ed25519 A Jo's", "age1planted"]}))
         (e.dir / "ca").write_text(stored := n1.read("authority/registry.json"))
         n1.stop()
         for flags in (["--new-ca"], ["--new-ca"], []):
@@ -845,10 +847,13 @@ def test_interrupted_restore_of_a_ca_is_repeated():
         new.start()
         config = new.root / "etc/conclave/conclave.yml"
         config.write_text(config.read_text().replace("cluster:\n", f"admin-socket: {new.root}/admin.sock\ncluster:\n  proxy: 'off'\n"))
-        lines = [shlex.split(line) for line in restore(new, status=0).splitlines() if line.startswith("    conclave ")]
+        said = restore(new, status=0)
+        expect(f"whether {said!r} warns of one key", "you do not know: --encrypt-to 'age1planted'\n" in said, True)
+        lines = [shlex.split(line) for line in said.splitlines() if line.startswith("    conclave ")]
         expect("the advice",
                lines[:2], [["conclave", "renumber", f"new={new.address}"],
-                           ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's"]])
+                           ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's",
+                            "--encrypt-to", "age1planted"]])
         expect("whether the former member is revoked", n1.key_id() in new.read("revoked"), True)
 
 
