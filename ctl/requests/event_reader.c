@@ -7,6 +7,10 @@
  * - Older etcd accepts it, and cancels it in the next round of its loop that serves past events. If
  *   no event arrives between two such rounds, the watch has caught up.
  *
+ * etcd's grpc-proxy accepts a probe too, but it keeps no order among watches, and skips events when
+ * it merges a watch that is catching up with another client's. The reader therefore refuses it. It
+ * is recognized by refusing a watch of an empty range without giving a revision.
+ *
  * Probes also show that the member is alive while it searches a long history.
  */
 #include "ctl/requests/event_reader.h"
@@ -20,7 +24,7 @@
 
 enum { TICK_MS = 50, PROBE_REVISION = -2 /* -1 is the compact revision of a new etcd */ };
 
-enum state { CLOSED, PROBING, CREATING, WATCHING };
+enum state { CLOSED, PROBING, IDENTIFYING, CREATING, WATCHING };
 
 struct event_reader {
     struct ctl *c;
@@ -54,7 +58,8 @@ static void send_create(struct event_reader *r, Etcdserverpb__WatchCreateRequest
 {
     Etcdserverpb__WatchRequest request = ETCDSERVERPB__WATCH_REQUEST__INIT;
 
-    create->key = r->args.range.key;
+    if (create->key.len == 0)
+        create->key = r->args.range.key;
     request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
     request.create_request = create;
     grpc_rpc_send(r->stream.call, &request.base);
@@ -73,6 +78,19 @@ static void send_probe(struct event_reader *r)
     send_create(r, &create);
     r->stream.is_probing = true;
     r->stream.probe_id = -1;
+}
+
+static void send_empty_watch(struct event_reader *r)
+{
+    Etcdserverpb__WatchCreateRequest create = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
+    CLEANUP(buf_fini) struct buf key = BUF_INIT;
+
+    /* Not the first key itself, because an end of "\0" means no end. */
+    buf_append(&key, r->args.range.key.data, r->args.range.key.len);
+    buf_append_u8(&key, 0);
+    create.key = create.range_end = key_data(buf_bytes(&key));
+    send_create(r, &create);
+    r->stream.state = IDENTIFYING;
 }
 
 static void send_watch(struct event_reader *r)
@@ -215,6 +233,14 @@ static void on_message(void *user, struct bytes message)
     if (s->state == PROBING && m.created) {
         s->trusts_progress = m.canceled;
         s->is_probing = false;
+        (s->trusts_progress ? send_watch : send_empty_watch)(r);
+    } else if (s->state == IDENTIFYING && m.created && m.revision == 0) {
+        close_stream(
+            r,
+            BYTES_LIT(
+                "the endpoint is etcd's grpc-proxy, whose watches can skip events; connect to a member"),
+            false);
+    } else if (s->state == IDENTIFYING && m.created) {
         send_watch(r);
     } else if (s->state == CREATING && m.created && !m.canceled) {
         s->state = WATCHING;
