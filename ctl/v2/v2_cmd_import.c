@@ -1,5 +1,6 @@
 /*
- * import: copies the keys of an etcd 0.4 snapshot into a cluster, as etcdctl 2.x does.
+ * import: copies the keys of an etcd 0.4 snapshot into a cluster, as etcdctl 2.x does. Unlike
+ * etcdctl, it also copies empty directories and the TTLs of directories.
  *
  * The snapshot is the store as JSON: "Root" is a node, and a node has "Value", "ExpireTime" and, if
  * it is a directory, "Children" by name. The whole file is checked before the first key is written.
@@ -32,8 +33,8 @@ enum {
 /* One pass over the snapshot. Each client makes the same pass and copies its share of the keys. */
 struct walk {
     const struct ctl *ctl;
-    struct v2_client *client; /* NULL: the pass only checks and counts */
-    size_t share, share_count;
+    struct v2_client *client;  /* NULL: the pass only checks and counts */
+    size_t share, share_count; /* No shares: the pass copies the directories instead. */
     size_t key_count;
     struct buf path; /* of the current node; empty for the root */
 };
@@ -74,7 +75,7 @@ static void add_ttl(struct buf *form, const char *key, const json_t *node)
     v2_url_add_number(form, "ttl", (uint64_t)ttl_s);
 }
 
-static void copy_key(const struct walk *w, const json_t *node)
+static void copy_node(const struct walk *w, const json_t *node)
 {
     CLEANUP(freep) char *key = xstrndup((const char *)w->path.data, w->path.len);
     CLEANUP(freep) char *path = v2_keys_path(key);
@@ -89,13 +90,53 @@ static void copy_key(const struct walk *w, const json_t *node)
 
     fprintf(stderr, "copying key: %s\n", key);
     add_ttl(&form, key, node);
-    v2_url_add(&form, "value", v2_json_bytes(node, "Value"));
+    if (json_is_object(json_object_get(node, "Children"))) {
+        v2_url_add(&form, "dir", BYTES_LIT("true"));
+        v2_url_add(&form, "prevExist", BYTES_LIT("false"));
+    } else {
+        v2_url_add(&form, "value", v2_json_bytes(node, "Value"));
+    }
     request.body = buf_bytes(&form);
     v2_client_set_deadline(w->client, w->ctl->command_ns);
     r = v2_keys_ask(w->client, &request, &answer, &error);
     if (r != 0)
         v2_fail("failed to copy key %s: %s", key, r < 0 ? error.text : "the answer is empty");
     v2_keys_answer_fini(&answer);
+}
+
+/* A directory that exists is not given a TTL, because its other keys would expire with it. */
+static bool has_directory(const struct walk *w, bool expires)
+{
+    CLEANUP(freep) char *key = xstrndup((const char *)w->path.data, w->path.len);
+    CLEANUP(freep) char *path = v2_keys_path(key);
+    CLEANUP(v2_keys_answer_fini) struct v2_keys_answer answer = {0};
+    CLEANUP(v2_error_fini) struct v2_error error = {0};
+
+    v2_client_set_deadline(w->client, w->ctl->command_ns);
+    if (v2_keys_ask(w->client, &(struct v2_request){.method = "GET", .path = path}, &answer,
+                    &error) != 0 ||
+        !v2_keys_is_dir(&answer))
+        return false; /* The creation reports what is wrong. */
+    if (expires && json_object_get(answer.node, "ttl") == NULL)
+        v2_fail("the directory %s has a TTL in the snapshot, but exists without one; give it a "
+                "TTL or remove it, and import again",
+                key);
+    return true;
+}
+
+/* The keys below it create a directory, but never with a TTL. */
+static void copy_directory(const struct walk *w, const json_t *node)
+{
+    json_t *children = json_object_get(node, "Children"), *child;
+    bool expires = go_text_read_time(v2_json_text(node, "ExpireTime")) != 0, is_empty = true;
+    const char *name;
+
+    if (w->client == NULL || w->share_count != 0 || w->path.len == 0)
+        return;
+    json_object_foreach(children, name, child)
+        is_empty = is_empty && *name == '_';
+    if ((expires || is_empty) && !has_directory(w, expires))
+        copy_node(w, node);
 }
 
 /* A name such as ".." would lead the request out of /v2/keys. */
@@ -118,11 +159,12 @@ static void walk_node(struct walk *w, const json_t *node)
         if (!json_is_string(json_object_get(node, "Value")))
             v2_fail("the snapshot is damaged: %.*s has no value", (int)len,
                     (const char *)w->path.data);
-        if (w->client != NULL && w->key_count % w->share_count == w->share)
-            copy_key(w, node);
+        if (w->share_count != 0 && w->key_count % w->share_count == w->share)
+            copy_node(w, node);
         w->key_count++;
         return;
     }
+    copy_directory(w, node);
     json_object_foreach(children, name, child) {
         if (*name == '_')
             continue;
@@ -140,6 +182,7 @@ static void walk_from(struct walk *w, const json_t *snapshot, const char *key)
 
     for (char *name = strtok_r(names, "/", &rest); name != NULL;
          name = strtok_r(NULL, "/", &rest)) {
+        copy_directory(w, node);
         node = json_object_get(json_object_get(node, "Children"), name);
         if (node == NULL)
             v2_die_text(V2_EXIT_SERVER_ERROR, xasprintf("Key not found (%s)", key));
@@ -159,6 +202,14 @@ static void walk_snapshot(struct walk *w, const json_t *snapshot)
     for (const char *key = strtok_r(hidden, "\n", &rest); key != NULL;
          key = strtok_r(NULL, "\n", &rest))
         walk_from(w, snapshot, key);
+}
+
+static void copy_directories(struct ctl *c, const json_t *snapshot)
+{
+    struct walk w = {.ctl = c, .client = v2_connect(c)};
+
+    walk_snapshot(&w, snapshot);
+    v2_client_free(w.client);
 }
 
 static void start_client(struct ctl *c, const json_t *snapshot, size_t share, size_t share_count)
@@ -205,12 +256,15 @@ static int run_import(struct ctl *c, struct ctl_args *a)
     snapshot = read_snapshot(name);
     walk_snapshot(&check, snapshot);
     printf("starting to import snapshot %s with %" PRId64 " clients\n", name, client_count);
-    v2_client_free(v2_connect(c)); /* asks for a password, or reports a dead cluster, only once */
+    copy_directories(c,
+                     snapshot); /* also asks for a password, or reports a dead cluster, only once */
     ctl_flush();
     signal(SIGCHLD, SIG_DFL); /* an inherited SIG_IGN would hide the clients' failures */
     for (size_t i = 0; i < MIN((size_t)client_count, check.key_count); i++)
         start_client(c, snapshot, i, (size_t)client_count);
     wait_for_clients();
+    /* If a directory has expired meanwhile, later keys have created it without a TTL. */
+    copy_directories(c, snapshot);
     printf("finished importing %zu keys\n", check.key_count);
     json_decref(snapshot);
     return CTL_EXIT_SUCCESS;

@@ -49,6 +49,7 @@ def check_refusals(member: Member) -> None:
         (snapshot(good), ["-c", "0"], 1, "-c must be between"),
         (snapshot(good), ["--hidden", "/_none"], 4, "Key not found (/_none)"),
         (snapshot({"taken": node("x")}), [], 1, "failed to copy key /taken: 102: Not a file"),
+        (snapshot({**good, "taken": node({}, DAY_S)}), [], 1, "/taken has a TTL in the snapshot, but exists without one"),
     ]:
         r = run_import(member, text, *flags)
         if r.returncode != status or message not in r.stdout + r.stderr or "finished" in r.stdout:
@@ -58,24 +59,27 @@ def check_refusals(member: Member) -> None:
 
 @options(not_on_etcd="it is about conclavectl")
 def test_v2_import(target):
-    """Values, TTLs and the named hidden keys arrive; a bad file writes nothing."""
+    """Values, directories, TTLs and the named hidden keys arrive; a bad file writes nothing."""
     values = {f"k {i}?%é": f"{i} +&=\0\n" for i in range(20)}
     text = snapshot({"dir": node({name: node(value) for name, value in values.items()}),
                      "long": node("", DAY_S), "expired": node("x", -DAY_S), "_one": node("1"),
-                     "_two": node({"key": node("2")}), "_etcd": node({"config": node("{}")})})
+                     "empty": node({"inner": node({"_hidden": node("")})}), "brief": node({"sub": node({"key": node("3")}, -DAY_S)}, DAY_S),
+                     "_two": node({"key": node("2")}, DAY_S), "_etcd": node({"config": node("{}")})})
     with Cluster(target, 1).start() as cluster:
         member = cluster.members[0]
         keys = Keys(member)
         check_refusals(member)
-        r = run_import(member, text, "-c", "3", "--hidden", "_one", "--hidden", "/_two/")
-        expect("import", (r.returncode, r.stdout),
-               (0, "starting to import snapshot old.snap with 3 clients\nfinished importing 24 keys\n"))
+        for two in ("/_two/key", "/_two/"):
+            r = run_import(member, text, "-c", "3", "--hidden", "_one", "--hidden", two)
+            expect("import", (r.returncode, r.stdout),
+                   (0, "starting to import snapshot old.snap with 3 clients\nfinished importing 25 keys\n"))
+        expect("an empty directory", keys.do("GET", "/empty/inner")[1]["node"]["dir"], True)
         expect("values", {n["key"]: (n["value"], n.get("ttl")) for n in keys.do("GET", "/dir")[1]["node"]["nodes"]},
                {f"/dir/{name}": (value, None) for name, value in values.items()})
         expect("hidden keys", [keys.do("GET", key)[0] for key in ("/_one", "/_two/key", "/_etcd")], [200, 200, 404])
-        for key, wanted in (("/long", DAY_S), ("/expired", 300)):
+        for key, wanted in (("/long", DAY_S), ("/expired", 300), ("/brief", DAY_S), ("/brief/sub", 300), ("/_two", DAY_S)):
             ttl = keys.do("GET", key)[1]["node"]["ttl"]
             if not wanted - 250 < ttl <= wanted + 2:
                 raise Failure(f"{key} has a TTL of {ttl} s, not {wanted} s")
         cluster.stop()
-    return "24 keys"
+    return "25 keys"
