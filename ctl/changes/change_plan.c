@@ -28,6 +28,7 @@ enum kind {
     DELETE,
     KEEP_CHANGED,
     KEEP_NEWER,
+    KEEP_RECENT,
     SKIP_LEASED,
     UNCHANGED,
     KIND_COUNT
@@ -41,6 +42,7 @@ static const struct {
     [DELETE] = {"delete", "to delete"},
     [KEEP_CHANGED] = {"keep_changed", "kept with another value (--overwrite writes them)"},
     [KEEP_NEWER] = {"keep_newer", "kept although newer (--delete-newer deletes them)"},
+    [KEEP_RECENT] = {"keep_recent", "kept because they were written after --unchanged-since"},
     [SKIP_LEASED] = {"skip_leased", "skipped because of a lease"},
     [UNCHANGED] = {"unchanged", "unchanged"},
 };
@@ -58,6 +60,8 @@ struct change_plan {
     char *puts_path, *replaced_path; /* of their copies, or NULL */
     struct quota_budget budget;
     int64_t revision; /* the newest that is known */
+    int64_t
+        unchanged_since; /* Later writes of others stay. 0: no limit has been given or set yet. */
     struct ctl_progress progress;
 };
 
@@ -88,6 +92,7 @@ struct change_plan *change_plan_new(struct ctl *c)
                               .deletes = deletes != NULL && deletes->b,
                               .lists_all = ctl_args_bool(c->args, "list"),
                               .is_dry = ctl_args_bool(c->args, "dry-run"),
+                              .unchanged_since = ctl_args_int(c->args, "unchanged-since"),
                               .budget.usage.stated_quota = read_stated_quota(c),
                               .progress = {.verb = "Compared"}};
     return p;
@@ -117,6 +122,8 @@ static enum kind classify(const struct change_plan *p, const struct key_value *w
         return SKIP_LEASED;
     if (present == NULL)
         return CREATE;
+    if (p->unchanged_since != 0 && present->mod_revision > p->unchanged_since)
+        return KEEP_RECENT;
     if (wanted == NULL)
         return p->deletes ? DELETE : KEEP_NEWER;
     return p->overwrites ? OVERWRITE : KEEP_CHANGED;
@@ -155,7 +162,8 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
         printf("{\"type\":\"plan\",\"wanted_revision\":%" PRId64 ",\"present_revision\":%" PRId64,
                origin->wanted_revision, origin->present_revision);
         for (size_t i = 0; i < KIND_COUNT; i++)
-            printf(",\"%s\":%" PRIu64, kinds[i].name, p->counts[i]);
+            if (i != KEEP_RECENT || p->unchanged_since != 0)
+                printf(",\"%s\":%" PRIu64, kinds[i].name, p->counts[i]);
         printf(",\"missing_bytes\":%" PRId64 "}\n", quota_budget_missing_bytes(&p->budget));
         return;
     }
@@ -262,7 +270,7 @@ static void print_result(const struct change_plan *p, uint64_t total, int64_t re
         if (p->counts[i] != 0)
             printf("%9" PRIu64 " more %s\n", p->counts[i], kinds[i].summary);
     if (results[GUARDED_CONFLICT] != 0)
-        printf("%9" PRIu64 " left alone, because somebody else wrote them meanwhile\n",
+        printf("%9" PRIu64 " left alone, because somebody else wrote them meanwhile, or may have\n",
                results[GUARDED_CONFLICT]);
     if (results[GUARDED_TOO_LARGE] != 0)
         printf("%9" PRIu64 " too large for a transaction; raise max-request-bytes\n",
@@ -270,8 +278,12 @@ static void print_result(const struct change_plan *p, uint64_t total, int64_t re
     if (p->settled == total)
         return;
     printf("%9" PRIu64 " unfinished; it is safe to run the command again", total - p->settled);
+    if (revision != 0 || p->unchanged_since != 0)
+        fputs(", with", stdout);
     if (revision != 0) /* "10m ago" would be another one by then. */
-        printf(", with --to %" PRId64, revision);
+        printf(" --to %" PRId64, revision);
+    if (p->unchanged_since != 0)
+        printf(" --unchanged-since %" PRId64, p->unchanged_since);
     putchar('\n');
 }
 
@@ -293,14 +305,18 @@ static void save_copies(struct change_plan *p, const struct change_plan_origin *
                 p->replaced_path);
     }
     if (p->puts.count > 0 && !is_lasting(origin->input)) {
+        CLEANUP(freep) char *guard =
+            p->overwrites ? xasprintf("--unchanged-since=%" PRId64, p->unchanged_since)
+                          : xstrdup("--overwrite=false");
+
         p->puts_path =
             change_spool_export(&p->puts, "revert", origin->wanted_revision, origin->range);
         fprintf(stderr,
                 "The values are kept in a file until all are written. If this run does not finish "
                 "and the history is gone, add its connection flags%s to:\n"
-                "  conclavectl import %s%s\n",
-                ctl_args_given(p->c->args, "quota-bytes") ? " and --quota-bytes" : "",
-                p->overwrites ? "" : "--overwrite=false ", p->puts_path);
+                "  conclavectl import %s %s\n",
+                ctl_args_given(p->c->args, "quota-bytes") ? " and --quota-bytes" : "", guard,
+                p->puts_path);
     }
 }
 
@@ -358,13 +374,15 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
 {
     CLEANUP(freep) char *error = NULL;
 
+    if (p->unchanged_since == 0 || p->unchanged_since > origin->present_revision)
+        p->unchanged_since = origin->present_revision;
     save_copies(p, origin);
     p->progress = (struct ctl_progress){.verb = "Written", .total = total};
     if (total > 0) /* The question and the copies have taken time. */
         error = check_room(p);
     if (error == NULL)
         error = write_spool(p, &p->puts, p->counts[CREATE] > 0 ? origin->range : NULL,
-                            origin->present_revision);
+                            p->unchanged_since);
     if (error == NULL)
         error = write_spool(p, &p->deletions, NULL, 0);
     ctl_progress_erase(&p->progress);

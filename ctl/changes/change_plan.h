@@ -23,6 +23,10 @@
         CTL_STRING(                                                                                \
             "quota-bytes", "0",                                                                    \
             "the quota of members that do not report theirs, such as 8GiB; -1 means no limit"),    \
+        {.name = "unchanged-since",                                                                \
+         .type = CTL_FLAG_UINT,                                                                    \
+         .initial = "0",                                                                           \
+         .usage = "leave keys alone that were written after this revision; 0 means no limit"},     \
     {                                                                                              \
         .name = "yes", .type = CTL_FLAG_BOOL, .initial = "false", .shorthand = 'y',                \
         .usage = "do not ask for confirmation"                                                     \
@@ -41,7 +45,7 @@ struct change_plan_origin {
     int64_t wanted_revision;  /* for the output; 0 if there is none */
     int64_t present_revision; /* at which the present keys were read */
     /* Contains all keys, and the user may read it. It is watched for keys that are created and
-     * deleted after present_revision. NULL: such keys are written. */
+     * deleted after present_revision, or after --unchanged-since. NULL: such keys are written. */
     const struct key_range *range;
     const char *input; /* what has the wanted values; NULL: the cluster's history */
     bool is_foreign;   /* The wanted keys seem to be another cluster's. */

@@ -52,6 +52,7 @@ struct guarded_writer {
 
     struct event_reader *deletions;
     struct hmap deleted; /* by hash of the key; a collision is a needless conflict */
+    bool has_gap;        /* A compaction has taken events that were not delivered yet. */
 };
 
 struct batch {
@@ -104,19 +105,25 @@ static bool on_deletion(void *user, bool is_deletion, const struct key_value *kv
     return true;
 }
 
-/* Stopping would be worse: the values to be written may now exist nowhere else. */
 static void on_compacted(void *user, int64_t compact_revision)
 {
-    fprintf(stderr,
-            "Warning: the history has been compacted meanwhile, so a key that was created and "
-            "deleted again before revision %" PRId64 " is not recognized as a conflict.\n",
-            compact_revision);
+    struct guarded_writer *w = user;
+
+    if (!w->has_gap)
+        fprintf(stderr,
+                "The history before revision %" PRId64 " has been compacted, and no longer shows "
+                "whether another client has deleted keys meanwhile. The keys that remain to be "
+                "created therefore count as conflicts. To create them all the same, import the "
+                "saved values, or run the revert again without --unchanged-since.\n",
+                compact_revision);
+    w->has_gap = true;
 }
 
-static bool was_deleted(const struct guarded_writer *w, const struct guarded_change *change)
+static bool may_be_deleted(const struct guarded_writer *w, const struct guarded_change *change)
 {
     return change->mod_revision == 0 &&
-           hmap_get(&w->deleted, XXH3_64bits(change->key.data, change->key.len)) != NULL;
+           (w->has_gap ||
+            hmap_get(&w->deleted, XXH3_64bits(change->key.data, change->key.len)) != NULL);
 }
 
 static void catch_up(struct guarded_writer *w)
@@ -329,7 +336,7 @@ static void send_next(struct guarded_writer *w)
         if (b->count > 0 && b->bytes + item_bytes(item) > w->txn_bytes_max)
             break;
         dequeue(w);
-        if (was_deleted(w, &item->change)) {
+        if (may_be_deleted(w, &item->change)) {
             settle(w, item, GUARDED_CONFLICT);
         } else {
             b->items[b->count++] = item;

@@ -29,6 +29,7 @@ struct guarded_writer_args {
      * A comparison cannot tell an absent key from one that was created and deleted again. If `range`
      * is not NULL, the writer watches it, and such a deletion after `revision` is a conflict. This
      * misses a deletion that is on its way to the writer while a transaction is on its way back.
+     * If a compaction takes events before they are delivered, all later creations are conflicts.
      */
     const struct key_range *range;
     int64_t revision;

@@ -74,7 +74,8 @@ const struct ctl_command cmd_revert = {
         "Shows what would change, asks, and by default only recreates deleted keys:\n\n"
         "$ revert --prefix /shop/ --to \"10m ago\"\n\n"
         "Keys with a lease, and keys that somebody else writes meanwhile, are left alone.\n"
-        "The latter make the exit status 77. An interrupted revert can be repeated.",
+        "The latter make the exit status 77. To finish an interrupted revert, repeat it with\n"
+        "the first run's \"current revision\" as --unchanged-since.",
     .flags = flags,
     .run = run_revert,
     .needs_whole_name = true};

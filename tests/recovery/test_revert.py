@@ -28,6 +28,10 @@ def revert(members, prefix, *words, **settings):
     return Ctl(members, "revert", "--prefix", prefix, "-w", "json", *words, **settings)
 
 
+def printed_import(run):
+    return re.search(r"conclavectl (import .*)", run.err)[1].split()
+
+
 def kinds_of_keys(cluster, client):
     held, lost = client.grant(600), client.grant(600)
     fill(client, {b"/k/same": b"1", b"/k/deleted": b"", b"/k/changed": b"1", b"/k/taken": b"1", b"/k0": b"outside"})
@@ -102,6 +106,37 @@ def unknown_outcomes(cluster, client):
     del values[keys[1]]
     expect("the keys", contents(client, "/u/"), {**values, keys[2]: b"theirs"})
     expect("the versions", [kv.key for kv in client.range("/u/", prefix=True).kvs if kv.version != 1], [keys[2]])
+
+
+def second_runs(cluster, client):
+    """Both commands that an interrupted run advises keep what others have written since its plan."""
+    for way in ("revert", "import"):
+        values = numbered(prefix := b"/2/%s/" % way.encode(), 300)
+        keys, before = sorted(values), fill(client, values)
+        fill(client, dict.fromkeys([*keys, prefix + b"new", prefix + b"newer"], b"wrong"))
+        theirs = dict.fromkeys([keys[0], keys[1], keys[-1], prefix + b"new"], b"theirs")
+        words = ["revert", "--prefix", prefix, "--overwrite", "--delete-newer"]
+        with Relay(cluster.members[0]) as relay:
+            def refuse(_, context):
+                context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+
+            def conflict(forward, _, key=keys[0]):
+                client.put(key, "theirs")
+                relay.hooks["Txn"] = refuse
+                return forward()
+            relay.hooks["Txn"] = conflict
+            run = Ctl([relay], *words, "--to", before, "--yes").end(1)
+        fill(client, {key: value for key, value in theirs.items() if key != keys[0]})
+        if way == "revert":
+            delete(client, keys[2])
+            del values[keys[2]]
+            again = Ctl(cluster.members, *words, *run.out.partition("again, with")[2].split(), "--yes", "-w", "json").end(0, 77)
+        else:
+            values[prefix + b"newer"] = b"wrong"
+            again = Ctl(cluster.members, *printed_import(run), "--yes", "-w", "json").end()
+        expect(f"the keys after the advised {way}", contents(client, prefix), {**values, **theirs})
+        expect("what is reported", (again.keys("keep_recent")[:3], again.keys("conflict")),
+               (sorted(theirs)[:3], [keys[2]] if way == "revert" else []))
 
 
 def history_of_changes(cluster, client):
@@ -183,10 +218,21 @@ def compactions(cluster, client):
     delete(client, b"/c/", prefix=True)
     run = revert(cluster.members, "/c/", "--to", before, terminal=True)
     expect("a question", run.wait_question())
-    fill(client, numbered(b"/other/", 2), per_txn=1)
+    client.put("/c/00007", "theirs")
+    delete(client, b"/c/00007")
+    client.put("/other")
     compact(client)
-    expect("the warning", "compacted" in run.answer().end().err)
-    expect("the plan has outlived its history", contents(client, "/c/"), values)
+    expect("the result after a gap", run.answer().end(77).counts("result"), {"conflict": 200})
+    expect("no key is created", contents(client, "/c/"), {})
+    expect(f"the way to go on: {run.err}", "import the saved values" in run.err)
+    Ctl(cluster.members, *printed_import(run), "--yes").end()
+    expect("the saved values have outlived their history", contents(client, "/c/"), values)
+
+    before = delete(client, b"/c/", prefix=True) - 1
+    with Relay(cluster.members[0]) as relay:
+        relay.hooks["Txn"] = lambda forward, _: (forward(), client.put("/other"), compact(client))[0]
+        revert([relay], "/c/", "--to", before, "--yes").end()
+    expect("a compaction does not disturb a watch that is up to date", contents(client, "/c/"), values)
 
     before = client.get("any")[1]
     delete(client, b"/c/", prefix=True)
@@ -252,9 +298,26 @@ def own_permissions(cluster, client):
 @options(cases=SERVERS)
 def test_commands(kind):
     with Cluster(1, [*QUICK, "--bcrypt-cost", "4"], target=target(kind)) as cluster, cluster.start().client() as client:
-        for part in (forms_of_ranges, kinds_of_keys, writes_during_the_question, unknown_outcomes, history_through_a_proxy,
-                     history_of_changes, compactions, snapshots, own_permissions):
+        for part in (forms_of_ranges, kinds_of_keys, writes_during_the_question, unknown_outcomes, second_runs,
+                     history_through_a_proxy, history_of_changes, compactions, snapshots, own_permissions):
             part(cluster, client)
+
+
+def test_etcds_proxy_is_refused():
+    with Cluster(1, QUICK, target=target("etcd")) as cluster, cluster.start().client() as client:
+        (member,) = cluster.members
+        proxy = types.SimpleNamespace(address=f"127.0.0.1:{free_port()}")
+        before = client.put("/x/a").header.revision
+        delete(client, b"/x/a")
+        with subprocess.Popen([cluster.target.program, "grpc-proxy", "start", "--endpoints", member.address,
+                               "--listen-addr", proxy.address], cwd=member.dir, stderr=subprocess.DEVNULL) as process:
+            try:
+                for words in (["history", "--prefix", ""], ["revert", "/x/a", "--to", before, "--yes"]):
+                    err = Ctl([proxy], *words, "--command-timeout=20s").end(1).err
+                    expect(f"the cause: {err}", "etcd's grpc-proxy" in err)
+            finally:
+                process.terminate()
+        expect("the keys", contents(client, "/x/"), {})
 
 
 def source_is_compacted(cluster, client, kind):
@@ -277,7 +340,7 @@ def source_is_compacted(cluster, client, kind):
     compact(client)
     (copy,) = directory.iterdir()
     expect("the mode of the copy", copy.stat().st_mode & 0o777, 0o600)
-    Ctl(cluster.members, *run.err.splitlines()[-1].split()[1:], "--yes").end()
+    Ctl(cluster.members, *printed_import(run), "--yes").end()
     expect("the printed command brings back all values", contents(client, "/q/") == values)
     copy.unlink()
     before = delete(client, b"/q/", prefix=True) - 1

@@ -121,12 +121,13 @@ class Round:
         planned = {line["key"]: line["kind"] for line in run.lines("planned")}
         expect("the plan", planned, self.actions(present))
         writes = {key: kind for key, kind in planned.items() if kind in ("create", "overwrite", "delete")}
-        self.plans.append(Plan(present, present if "Warning" in run.err else confirmed, writes))
+        self.plans.append(Plan(present, confirmed, writes))
         conflicts = set(run.keys("conflict"))
         for key in writes if run.status >= 0 else ():
             since = self.between(key, present, self.recorded)
+            is_unknown = writes[key] == "create" and "has been compacted" in run.err
             expect(f"{key} is written, or in conflict with a write: {since}",
-                   since if key in conflicts else self.at(key, self.wanted).value in [v.value for v in since])
+                   since or is_unknown if key in conflicts else self.at(key, self.wanted).value in [v.value for v in since])
         expect("conflicts show in the status", run.status < 0 or (run.status == 77) == bool(conflicts))
         self.seen.update(conflicts=len(conflicts), runs=1, interruptions=run.status < 0)
         return len(writes)
