@@ -5,8 +5,8 @@ import {hasControls} from './formats.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 /** @typedef {{key: Uint8Array, value: Uint8Array, expires: boolean}} Imported */
-/** @typedef {{api: string, remark?: string, entries: Imported[]}} Parsed */
-/** @typedef {{api: string, revision: bigint, prefix: Uint8Array}} Source */
+/** @typedef {{api: string, remark?: string, entries: Imported[], directories?: Imported[]}} Parsed */
+/** @typedef {{api: string, revision: bigint, prefix: Uint8Array, directories?: Entry[]}} Source */
 /** @typedef {{type: string, head: (source: Source) => string, row: (entry: Entry, isFirst: boolean) => string, tail: string}} Writer */
 
 const FORMAT = 'conclave-export-1';
@@ -34,8 +34,10 @@ function csvCells(bytes) {
 export const WRITERS = {
   json: {
     type: 'application/json',
-    head: ({api, revision, prefix}) =>
-      `${JSON.stringify({format: FORMAT, api, revision: String(revision), ...jsonMember('prefix', prefix)}).slice(0, -1)},"keys":[`,
+    head: ({api, revision, prefix, directories}) => `${JSON.stringify({
+      format: FORMAT, api, revision: String(revision), ...jsonMember('prefix', prefix),
+      directories: directories?.length ? directories.map(({key, ttl}) => ({...jsonMember('key', key), ttl})) : undefined,
+    }).slice(0, -1)},"keys":[`,
     row: ({key, value, lease, ttl}, isFirst) => `${isFirst ? '' : ','}\n` +
       JSON.stringify({...jsonMember('key', key), ...jsonMember('value', value), lease: lease ? hex(lease) : undefined, ttl}),
     tail: '\n]}\n',
@@ -79,18 +81,16 @@ function parseJson(file) {
   }
 }
 
-/** @param {any[]} events of Watch, oldest first @returns {Parsed} each key with its last value */
+/** @param {any[]} events of Watch, oldest first @returns {Parsed} each key with its last value, unless it was then deleted */
 function fromEvents(events) {
   /** @type {Map<string, Imported>} */
   const latest = new Map();
   for (const [i, event] of events.entries()) {
     const key = bytesOf(event, 'key', i);
-    const side = event.type === 'DELETE' ? 'previous_' : '';
-    // The previous value is missing if it was compacted.
-    if (side && (event.previous_value ?? event.previous_value_base64) === undefined) continue;
-    latest.set(toBase64(key), {key, value: bytesOf(event, `${side}value`, i), expires: Boolean(event[`${side}lease`])});
+    if (event.type === 'DELETE') latest.delete(toBase64(key));
+    else latest.set(toBase64(key), {key, value: bytesOf(event, 'value', i), expires: Boolean(event.lease)});
   }
-  const remark = 'The file has events of Watch, which keeps only the newest 1,000. Each key gets its last value, also if it was then deleted.';
+  const remark = 'The file has events of Watch, which keeps only the newest 1,000. Each key gets its last value, unless it was then deleted.';
   return {api: 'v3', remark, entries: [...latest.values()]};
 }
 
@@ -117,5 +117,8 @@ export function parseExport(file) {
     if (seen.add(toBase64(key)).size === i) throw new Error(`Entry ${i + 1} repeats the key ${show(key)}.`);
     return {key, value: bytesOf(record, 'value', i), expires: Boolean(record.lease || record.ttl)};
   });
-  return {api: String(json.api ?? 'v3'), remark: json.more && 'The file lacks some keys of its range, because it was made with --limit.', entries};
+  if (!Array.isArray(json.directories ?? [])) throw new Error('"directories" is not a list.');
+  const directories = json.directories?.map((/** @type {any} */ record, /** @type {number} */ i) =>
+    ({key: bytesOf(record, 'key', i), value: new Uint8Array(), expires: Boolean(record.ttl)}));
+  return {api: String(json.api ?? 'v3'), remark: json.more && 'The file lacks some keys of its range, because it was made with --limit.', entries, directories};
 }

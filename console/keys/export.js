@@ -17,7 +17,7 @@ const HINTS = {
 
 const CONTENTS = {
   v3: 'The file has the keys that you may read, and their exact values, at one revision.',
-  v2: 'The file has what the v2 API lists, in one request. Keys that start with _ and empty directories are left out, and ' +
+  v2: 'The file has what the v2 API lists, in one request. Keys that start with _ are left out, and ' +
     'bytes that are not UTF-8 are replaced. For a complete copy, take a snapshot.',
 };
 
@@ -35,7 +35,7 @@ export function exportKeys(store, prefix) {
       const {head, row, tail, type} = WRITERS[extension];
       const listing = await store.list(prefix, 'scan', signal);
       // The browser can move blobs to disk, unlike strings.
-      const parts = [new Blob([head({api: store.api, revision: listing.revision, prefix})])];
+      const parts = [new Blob([head({api: store.api, revision: listing.revision, prefix, directories: listing.emptyDirectories})])];
       let done = 0;
       for await (const page of listing.pages(true)) {
         parts.push(new Blob([page.map((entry) => row(entry, done++ === 0)).join('')]));

@@ -8,6 +8,7 @@ import {Plan} from './plan.js';
 import {Preview} from './preview.js';
 import {startsWith} from './ranges.js';
 import {Room} from './room.js';
+import {hasDirectory} from './v2.js';
 
 /** @typedef {import('./store.js').Store} Store */
 /** @typedef {{api: string, remark?: string, plan: Plan, room: Room}} Compared */
@@ -15,14 +16,20 @@ import {Room} from './room.js';
 /** A browser's strings end at about twice this. */
 const MAX_FILE_BYTES = 256 << 20;
 
+/** @param {import('./exchange.js').Imported} imported @returns {import('./store.js').Entry} */
+const entryOf = ({key, value, expires}) => ({key, value, created: 0n, mod: 0n, lease: expires ? 'unknown' : undefined});
+
 /** @param {Store} store @param {File} file @param {HTMLElement} status @param {AbortSignal} signal @returns {Promise<Compared>} */
 async function planImport(store, file, status, signal) {
   if (file.size > MAX_FILE_BYTES) {
     throw new Error(`The file has ${size(file.size)}, and the limit is ${size(MAX_FILE_BYTES)}. Export smaller prefixes. For larger files, use conclavectl import.`);
   }
-  const {api, remark, entries} = parseExport(new Uint8Array(await file.arrayBuffer()));
+  const {api, remark, entries, directories = []} = parseExport(new Uint8Array(await file.arrayBuffer()));
   const plan = new Plan(store, await store.access(), 'import');
-  await plan.compare(entries.map(({key, value, expires}) => ({key, value, created: 0n, mod: 0n, lease: expires ? 'unknown' : undefined})), status, signal);
+  await plan.compare(entries.map(entryOf), status, signal);
+  for (const directory of store.api === 'v2' ? directories : []) {
+    if (!await hasDirectory(directory.key, signal)) plan.add(directory.key, {...entryOf(directory), isDirectory: true}, null);
+  }
   return {api, remark, plan, room: await Room.read(signal)};
 }
 

@@ -44,7 +44,7 @@ export class Plan {
     // A revived lock would have no holder, and a live one is not for a restore to change.
     const isLeased = this.command === 'revert' ? wanted?.lease || present?.lease : wanted?.lease && !present;
     const action = !contains(this.access.writable, key) ? 'denied' : isLeased ? 'leased' : !wanted ? 'delete' : present ? 'overwrite' : 'create';
-    this.writes[action].push({key, value, expected: present, deletes: !wanted});
+    this.writes[action].push({key, value, expected: present, deletes: !wanted, isDirectory: wanted?.isDirectory});
     if (wanted) this.wanted.push(wanted);
   }
 

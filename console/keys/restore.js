@@ -71,7 +71,10 @@ async function write({id, title, prefix, open}, {plan: {wanted, lost}, deleted},
     result.firstElementChild?.append(` ${text}`);
     result.classList.replace('ok', 'warning');
   };
-  if (deleted.hasGap) remark('The history was compacted after the preview, so a key that was created and deleted again meanwhile may have been restored too.');
+  if (deleted.hasSkippedForGap) {
+    remark('The history was compacted after the preview, so every missing key counts as changed: another client may have deleted it meanwhile. ' +
+      'The values are saved in this browser. To create the keys all the same, press Continue or Undo on the Keys screen.');
+  }
   if (isComplete && isAllChosen) await discardSaved(id).catch((error) => remark(`The saved values could not be discarded: ${messageOf(error)}`));
   return {result, isComplete: isComplete && isAllChosen};
 }

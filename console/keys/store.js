@@ -8,7 +8,8 @@
  * @property {bigint} mod
  * @property {bigint} [version] v3 only
  * @property {string} [lease] v3 only
- * @property {number} [ttl] v2 only: seconds left
+ * @property {number} [ttl] v2 only: seconds left; in a listing to scan, until the key or a directory above it expires
+ * @property {boolean} [isDirectory] v2 only
  */
 
 /**
@@ -23,12 +24,13 @@
 
 /** @typedef {import('./deletions.js').Deletion} Deletion v3 records in it what it deletes */
 /** @typedef {'keep' | 'none' | {ttl: number} | {lease: string}} Expiry */
-/** @typedef {{key: Uint8Array, value: Uint8Array, expected: Entry | null, deletes?: boolean, isStale?: boolean}} Write applies only if the key is still `expected`; `isStale` if it is known to have changed */
+/** @typedef {{key: Uint8Array, value: Uint8Array, expected: Entry | null, deletes?: boolean, isDirectory?: boolean, isStale?: boolean}} Write applies only if the key is still `expected`; `isStale` if it is known to have changed */
 
 /**
  * @typedef {object} Listing the keys with a prefix, at one revision
  * @property {bigint} revision
  * @property {number} [count]
+ * @property {Entry[]} [emptyDirectories] v2 only
  * @property {(prefix: Uint8Array, separator: Uint8Array, cursor: any) => Promise<{items: Item[], cursor: any}>} children
  *   some more items of one level; the cursor starts undefined and ends null
  * @property {(withValues: boolean) => AsyncIterable<Entry[]>} pages

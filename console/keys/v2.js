@@ -3,11 +3,12 @@ import {compare, decode, encode, show} from '../lib/bytes.js';
 import {requireChanges} from '../lib/session.js';
 import {askForV2Login, v2Authorization} from '../lib/v2login.js';
 import {FULL_ACCESS} from './access.js';
+import {SLASH, foldersOf} from './links.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 /** @typedef {{key?: string, value?: string, dir?: boolean, nodes?: Node[], ttl?: number, createdIndex: number, modifiedIndex: number}} Node */
 
-const KEY_NOT_FOUND = 100, COMPARE_FAILED = 101, NOT_A_FILE = 102, NODE_EXISTS = 105, DIRECTORY_NOT_EMPTY = 108;
+const KEY_NOT_FOUND = 100, COMPARE_FAILED = 101, NOT_A_FILE = 102, NODE_EXISTS = 105, DIRECTORY_NOT_EMPTY = 108, UNAUTHORIZED = 110;
 const TIMEOUT_MS = 60000;
 
 /** @param {Uint8Array} key @returns {string} */
@@ -54,8 +55,24 @@ const entryOf = (node) => ({
   created: BigInt(node.createdIndex ?? 0), mod: BigInt(node.modifiedIndex ?? 0),
 });
 
-/** @param {Node} node @returns {Node[]} it and everything below it, children first */
-const flatten = (node) => [...(node.nodes ?? []).flatMap(flatten), node];
+/**
+ * A node expires with the directories above it, and so gets their TTL if that is shorter.
+ * @param {Node} node @param {number} above @returns {Node[]} it and everything below it, children first
+ */
+function flatten(node, above) {
+  const ttl = Math.min(node.ttl ?? Infinity, above);
+  return [...(node.nodes ?? []).flatMap((child) => flatten(child, ttl)), ttl < Infinity ? {...node, ttl} : node];
+}
+
+/** @param {Uint8Array} key @param {AbortSignal} signal @returns {Promise<number>} the shortest TTL of the readable directories above it */
+async function ttlAbove(key, signal) {
+  const parents = foldersOf(key, SLASH).filter(({length}) => length > 1 && length < key.length);
+  const found = await Promise.all(parents.map((parent) => request('GET', parent, {quorum: 'true'}, [KEY_NOT_FOUND, UNAUTHORIZED], signal)));
+  return Math.min(...found.map(({node}) => node?.ttl ?? Infinity));
+}
+
+/** @param {Uint8Array} key @param {AbortSignal} signal @returns {Promise<boolean>} */
+export const hasDirectory = async (key, signal) => Boolean((await request('GET', key, {quorum: 'true'}, [KEY_NOT_FOUND], signal)).node?.dir);
 
 /** @param {Node | undefined} node @returns {import('./store.js').Item[]} */
 const itemsOf = (node) => (node?.dir ? node.nodes ?? [] : node ? [node] : [])
@@ -71,11 +88,12 @@ export const v2 = {
     /** @param {Uint8Array} key @param {boolean} recursive */
     const get = (key, recursive) => request('GET', key, {quorum: 'true', sorted: 'true', recursive: String(recursive)}, [KEY_NOT_FOUND], signal);
     const {node, index} = await get(prefix, purpose !== 'browse');
-    const nodes = node ? flatten(node) : [];
+    const nodes = node ? flatten(node, purpose === 'scan' ? await ttlAbove(prefix, signal) : Infinity) : [];
     const entries = nodes.filter(({dir}) => !dir).map(entryOf);
     return {
       revision: index,
       count: purpose === 'browse' ? undefined : entries.length,
+      emptyDirectories: nodes.filter((each) => each.dir && each.key && each.key !== '/' && !each.nodes?.length).map(entryOf),
       children: async (key) => ({items: itemsOf(compare(key, prefix) ? (await get(key, false)).node : node), cursor: null}),
       async *pages() {
         yield entries;
@@ -101,7 +119,7 @@ export const v2 = {
 
   readAll: async ([key], signal) => [(await v2.read(key, signal)).entry],
 
-  async writeAll([{key, value, expected}], expiry) {
+  async writeAll([{key, value, expected, isDirectory}], expiry) {
     const text = decode(value);
     if (text === null) throw new Error('The v2 API can only return values that are UTF-8.');
     // A write without a TTL would make the key permanent.
@@ -109,7 +127,9 @@ export const v2 = {
       : typeof expiry === 'object' && 'ttl' in expiry ? expiry.ttl : '';
     /** @type {Record<string, string>} */
     const condition = expected ? {prevIndex: String(expected.mod)} : {prevExist: 'false'};
-    const {node} = await request('PUT', key, {value: text, ttl: String(ttl), ...condition}, [KEY_NOT_FOUND, COMPARE_FAILED, NODE_EXISTS]);
+    /** @type {Record<string, string>} */
+    const content = isDirectory ? {dir: 'true'} : {value: text};
+    const {node} = await request('PUT', key, {...content, ttl: String(ttl), ...condition}, [KEY_NOT_FOUND, COMPARE_FAILED, NODE_EXISTS]);
     return node !== undefined;
   },
 

@@ -280,6 +280,29 @@ test('v2', async (t) => {
   assert.equal((await cluster.v2('GET', odd)).node.value, 'mine + 1');
 });
 
+test('v2-export-has-directories', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.v2('PUT', '/d/empty', {dir: true});
+  await cluster.v2('PUT', '/d/brief', {dir: true, ttl: 3600});
+  await cluster.v2('PUT', '/d/brief/sub/key', {value: 'expires'});
+  const page = await t.open('#/keys?api=v2&prefix=/d/brief/sub/', {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await see(page, 'expires');
+  assert.ok(JSON.parse(await exportFile(page, 'json')).keys[0].ttl > 3000);
+  await go(page, '#/keys?api=v2&prefix=/d/');
+  await see(page, 'empty/');
+  const text = await exportFile(page, 'json');
+  assert.ok((await fetch(`${cluster.entry.url}/v2/keys/d?recursive=true`, {method: 'DELETE'})).ok);
+  await compareFile(page, text);
+  await see(modal(page), 'Also create 1 key that had a lease or TTL');
+  await press(modal(page), 'Import');
+  await see(page, 'Imported 1 of 1 key');
+  assert.deepEqual((await cluster.v2('GET', '/d')).node.nodes.map(({key, dir}) => [key, dir]), [['/d/empty', true]]);
+  await compareFile(page, text);
+  await see(modal(page), 'Also create 1 key');
+  assert.equal(await page.getByLabel('Create 1 new key').count(), 0);
+});
+
 test('v2-with-its-own-users', async (t) => {
   const cluster = await t.startCluster();
   await cluster.v2('PUT', '/guarded', {value: 'for root'});

@@ -104,9 +104,10 @@ unit('import-reads-get-and-watch', () => {
   assert.throws(() => read(range([{key: 'YQ=='}])), /--keys-only/);
   const events = [
     {type: 'PUT', key: 'a', value: '1'}, {type: 'PUT', key: 'a', value: '2', previous_value: '1'}, {type: 'DELETE', key: 'compacted'},
-    {type: 'DELETE', key: 'b', previous_value_base64: 'AA=='}, {type: 'DELETE', key: 'lock', previous_value: '', previous_lease: '1f'},
+    {type: 'DELETE', key: 'b', previous_value_base64: 'AA=='}, {type: 'PUT', key: 'lock', value: '', lease: '1f'},
+    {type: 'PUT', key: 'gone', value: '1'}, {type: 'DELETE', key: 'gone', previous_value: '1'}, {type: 'PUT', key: 'compacted', value_base64: 'AA=='},
   ].map((event) => `${JSON.stringify({received: 'then', ...event})}\n`);
-  assert.deepEqual(read(events.join('')).entries, [entry('a', '2'), entry('b', [0]), entry('lock', '', true)]);
+  assert.deepEqual(read(events.join('')).entries, [entry('a', '2'), entry('lock', '', true), entry('compacted', [0])]);
   assert.deepEqual(read(events[0]).entries, [entry('a', '1')]);
 });
 

@@ -110,6 +110,26 @@ test('created-and-deleted-after-the-preview', async (t) => {
   assert.deepEqual(await contents(cluster, '/d/'), {'/d/a': '1'});
 });
 
+test('compacted-after-the-preview', async (t) => {
+  const cluster = await t.startCluster();
+  const revision = await cluster.put('/d/a', '1');
+  await cluster.delete('/d/a');
+  const page = await t.open(`#/keys?prefix=/d/&at=${revision}`, {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await press(page, 'Restore prefix');
+  await see(page, 'Recreate 1 deleted key');
+  await cluster.put('/d/a', 'of another client');
+  await cluster.delete('/d/a');
+  await compact(cluster);
+  await press(modal(page), 'Restore');
+  await see(page, /Restored 0 of 1 key.*The history was compacted after the preview/);
+  assert.deepEqual(await contents(cluster, '/d/'), {});
+  await press(page, 'Continue');
+  await press(modal(page), 'Restore');
+  await see(page, 'Restored 1 of 1 key');
+  assert.deepEqual(await contents(cluster, '/d/'), {'/d/a': '1'});
+});
+
 test('at-an-earlier-time', async (t) => {
   const cluster = await t.startCluster({flags: ['--max-txn-ops', '3']});
   const before = Object.fromEntries([...numbered('t/app/gone/', 7), ['t/app/mode', 'live'], ['t/app/same', ''], ['t/app/z', 'z'], ['t/secret', '']]);
@@ -258,7 +278,6 @@ test('saved-values-outlast-a-reload', async (t) => {
   await allowChanges(page);
   await press(page, 'Restore prefix');
   await see(modal(page), '/r/\\x20');
-  await cluster.put('other', '');
   await compact(cluster);
 
   await page.evaluate(() => {
@@ -315,14 +334,12 @@ test('replaced-values-outlast-a-reload', async (t) => {
   await go(page, `#/keys?prefix=/s/&at=${revision}`);
   await press(page, 'Restore prefix');
   for (const label of ['Overwrite 1', 'Delete 1']) await page.getByLabel(label).check();
-  await cluster.put('other', '');
-  await compact(cluster);
   const restoring = await hold(page, 'kv/txn', /request_put/);
   await press(page, 'Restore');
   const proceed = await restoring();
   await compact(cluster);
   await proceed();
-  await see(page.locator('.notice.warning'), 'Restored 3 of 3 keys. The history was compacted');
+  await see(page.locator('.notice.ok'), 'Restored 3 of 3 keys.');
   await page.reload();
   const [download] = await Promise.all([page.waitForEvent('download'), press(page, 'Export saved values')]);
   assert.deepEqual(JSON.parse(fs.readFileSync(await download.path())).keys.map(({value}) => value), ['third', 'only']);
