@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import functools
 import http.client
 import json
 import os
@@ -14,6 +15,7 @@ import grpc
 from tests.cluster.shared.admin_socket import admin, give_socket
 from tests.cluster.shared.auth import BAD_TOKEN, DENIED, EMPTY, READWRITE, login
 from tests.cluster.shared.backups import must
+from tests.cluster.shared.v2 import NOBODY, User
 from tests.lib import Cluster, Target, expect, options, pb, released_build, until
 from tests.lib.client import ROOT
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, MAINT, OK, Caller, auth, outcome_of, rng
@@ -213,6 +215,39 @@ def test_only_the_admin_socket_is_root_without_a_quorum():
             expect("the routes", {path: route.result()[0] for path, route in routes.items()}, dict.fromkeys(routes, 503))
         must(0, "", *admin(member), "snapshot", "save", os.path.join(member.dir, "saved.db"))
         must(0, "", *admin(member), "defrag")
+
+
+def test_a_certificate_loses_the_root_role_at_a_member_that_lags():
+    with Cluster(3, FLAGS, tls=True) as cluster:
+        cluster.start().enable_auth()
+        follower = cluster.followers()[0]
+        with cluster.wait_leader().client() as root, Caller(follower, credentials=cluster.tls.credentials()) as somebody:
+            root.call("Auth/UserAdd", msg((1, "somebody"), (2, "pw")))
+            root.call("Auth/UserGrantRole", msg((1, "somebody"), (2, "root")))
+            somebody.must(KV + "Range", rng("app/k"))
+            with lagging(follower, somebody):
+                root.call("Auth/UserRevokeRole", msg((1, "somebody"), (2, "root")))
+                call = start(somebody, MAINT + "HashKV", b"")
+            expect("the hash", outcome(call), DENIED)
+
+
+def test_an_old_v2_password_gets_no_snapshot_from_a_member_that_lags():
+    with Cluster(3, FLAGS).start() as cluster:
+        follower, leader, root = cluster.followers()[0], cluster.wait_leader(), User("root", "old")
+        NOBODY.must(follower, "PUT", "auth/users/root", {"user": "root", "password": "old"})
+        NOBODY.must(follower, "PUT", "auth/enable")
+        with Caller(follower) as caller:
+            metadata = [(name.lower(), value) for name, value in root.headers.items()]
+            take = functools.partial(caller.channel.unary_stream(MAINT + "Snapshot"), b"", metadata=metadata, timeout=30)
+            expect("a snapshot before the change", len(list(take())) > 1)
+            with lagging(follower, caller):
+                root.must(leader, "PUT", "auth/users/root", {"user": "root", "password": "new"})
+                snapshot = take()
+                for _ in range(10):  # These give the request time for all its steps.
+                    caller.call(KV + "Range", msg((1, "k"), (7, 1)))
+            with contextlib.suppress(grpc.RpcError):
+                expect("the parts of the snapshot", len(list(snapshot)), 0)
+            expect("the snapshot", snapshot.code(), grpc.StatusCode.PERMISSION_DENIED)
 
 
 @options(needs=["install", "released:0.3.0"])
