@@ -198,13 +198,10 @@ class Fixture:
         def ask():
             return max(c.call(c.maintenance.Status, pb.StatusRequest()).raftIndex for c in self.connections.values())
 
-        def first_index(member):
-            return max(map(int, re.findall(r"the log begins at (\d+)", member.log())), default=0)
-
         index = self.retry("the last index", ask)
         self.write(SNAPSHOT_COUNT + 20)
         with contextlib.suppress(Failure):
-            until("the Raft logs are compacted", lambda: min(map(first_index, self.connections)) > index + 1, 2.5, 0.05)
+            until("the Raft logs are compacted", lambda: min(m.raft_log_start() for m in self.connections) > index + 1, 2.5, 0.05)
 
     def compact(self, keep):
         if self.oracle.last.revision - keep > self.oracle.last.compacted:

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import shutil
 import subprocess
 import threading
@@ -83,7 +82,7 @@ def fall_behind(cluster, member, megabytes):
 
         def is_compacted():
             client.put("small")
-            return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+            return leader.raft_log_start() > index
         until("the leader compacts its log", is_compacted)
 
 

@@ -114,7 +114,7 @@ def lag(search):
         # The leader's stored syncs for a compaction, and only then may its raftd drop entries.
         compacted.append(conclave.connection(leader).call("Compact", compaction, search.root().tokens.get(conclave)))
         until("the leader has dropped the entries that the follower lacks",
-              lambda: any(int(first) > index + CATCH_UP_ENTRIES for first in re.findall(r"the log begins at (\d+)", leader.log())))
+              lambda: leader.raft_log_start() > index + CATCH_UP_ENTRIES)
         victim.kill("raftd")  # This also drops the entries that wait in its sockets.
     index = leader.status().raftIndex
     victim.pause(["raftd"])

@@ -53,6 +53,10 @@ class Log:
     def start_mark(self):
         return max(self._read_log().rfind(START_LINE), 0)
 
+    def raft_log_start(self):
+        """The first index of the Raft log, as of the furthest compaction that is logged; 0 if none is."""
+        return max(map(int, re.findall(r"the log begins at (\d+)", self.log())), default=0)
+
     def wait_log(self, wanted, since=0, count=1, timeout_s=WAIT_S):
         """Returns the log since the mark."""
         until(lambda: f"{self} logs {wanted!r}{f' {count} times' * (count > 1)}:\n{self.log_tail()}",

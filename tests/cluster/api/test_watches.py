@@ -244,9 +244,7 @@ def test_watch_through_a_snapshot(target):
         if done < 30000:
             raise Failure(f"only {done} of 30000 puts were answered")
         if not target.is_etcd:
-            until("the others drop the older log", lambda: min(
-                max([0] + [int(i) for i in re.findall(r"the log begins at (\d+)", m.log())])
-                for m in others) > 20000, 60)
+            until("the others drop the older log", lambda: min(m.raft_log_start() for m in others) > 20000, 60)
         with others[0].client() as c:
             changes(c, rng, 50)
         late.resume(pids)

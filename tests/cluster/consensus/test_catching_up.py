@@ -45,11 +45,8 @@ def test_away_beyond_the_log(target):
         late.stop()
         if bulk_put(cluster.wait_leader(others), 30000, 20) < 30000:
             raise Failure("not all puts were answered")
-
-        def begins(m):
-            return max([0] + [int(i) for i in re.findall(r"the log begins at (\d+)", m.log())])
         if not target.is_etcd:
-            until("the others drop the older log", lambda: min(map(begins, others)) > 20000, 60)
+            until("the others drop the older log", lambda: min(m.raft_log_start() for m in others) > 20000, 60)
         cluster.settle()
         revision = others[0].contents()[1]
         with Load(others, clients=4) as load:

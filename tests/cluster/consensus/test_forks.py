@@ -226,8 +226,7 @@ def test_replaced_fork_is_kept(case: str) -> None:
         for _ in range(30):
             write(real[0], "real")
         for member in real:
-            until(f"{member} compacts its log", lambda m=member: any(
-                int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
+            until(f"{member} compacts its log", lambda m=member: m.raft_log_start() > settled)
         for member in real:  # Until then, its claim has the terms of the dropped entries.
             write(member, "real")
         if case in ("wal-repair", "double-repair"):

@@ -172,7 +172,7 @@ def test_repair_keeps_the_last_copy(case: str) -> None:
 def compact_beyond(leader: Member, index: int) -> None:
     def is_compacted() -> bool:
         write(leader, "filler")
-        return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+        return leader.raft_log_start() > index
     until(f"{leader} compacts entry {index}", is_compacted, pause_s=0)
 
 

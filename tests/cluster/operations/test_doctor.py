@@ -124,7 +124,7 @@ def test_doctor_reports_a_kept_keyspace(target):
 
         def is_compacted():
             put(present[0], "filler")
-            return all(any(int(first) > missed for first in re.findall(r"the log begins at (\d+)", m.log())) for m in present)
+            return all(m.raft_log_start() > missed for m in present)
 
         until("the others have compacted their logs", is_compacted)
         absent.start()

@@ -5,7 +5,6 @@ import contextlib
 import http.client
 import json
 import pathlib
-import re
 import shutil
 
 import grpc
@@ -189,7 +188,7 @@ def test_jwt_ends_with_a_password_that_arrives_in_a_snapshot():
 
         def has_dropped_the_change():
             root.put("k", "v")
-            return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+            return leader.raft_log_start() > index
         until("the leader has shortened its log", has_dropped_the_change)
         cluster.start()
         until("the snapshot has arrived", lambda: "received the state at index" in follower.log())

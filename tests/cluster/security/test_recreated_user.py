@@ -35,8 +35,7 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
 
                 def is_compacted() -> bool:
                     root.put("filler")
-                    return all(any(int(first) > missed for first in re.findall(r"the log begins at (\d+)", m.log()))
-                               for m in cluster.members if m is not cut_off)
+                    return all(m.raft_log_start() > missed for m in cluster.members if m is not cut_off)
 
                 until("the others have compacted their logs", is_compacted)
                 cluster.heal()

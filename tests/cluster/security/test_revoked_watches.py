@@ -194,17 +194,20 @@ def test_streams_end_with_a_revocation_that_their_member_has_missed(cause):
         root.put(KEY, "secret")
         missed = leader.status().raftIndex
 
-        def has_passed(node, pattern):
+        def have_passed(indexes):
             root.put("filler")
-            return any(int(index) > missed for index in re.findall(pattern, node.log()))
+            return min(indexes) > missed
+
+        def checkpoint():
+            return max(map(int, re.findall(r"checkpoint at index (\d+)", member.log())), default=0)
 
         if cause == "crash":
-            until("a checkpoint has the changes", lambda: has_passed(member, r"checkpoint at index (\d+)"), pause_s=0.1)
+            until("a checkpoint has the changes", lambda: have_passed([checkpoint()]), pause_s=0.1)
             member.kill("stored")
             member.resume(paused)
         else:
             until("the logs are compacted",
-                  lambda: all(has_passed(m, r"the log begins at (\d+)") for m in cluster.members if m is not member))
+                  lambda: have_passed(m.raft_log_start() for m in cluster.members if m is not member))
             cluster.heal()
         expect("what the streams get", [of_ann(), leaver(), of_bob()], [{ENDED}, {ENDED}, {"secret"}])
         expect("stored has crashed", member.pid("stored") != stored, cause != "snapshot")

@@ -2,7 +2,6 @@
 
 import glob
 import os
-import re
 
 from etcd3.etcdrpc import rpc_pb2 as pb
 
@@ -16,16 +15,13 @@ COPIED = "the keyspace is now at index"
 
 def leave_behind(lagging: Member, *others: Member) -> None:
     """Stops it, and writes until it needs a snapshot, whichever of the others leads."""
-    def log_start(member):
-        return max(map(int, re.findall(r"the log begins at (\d+)", member.log())), default=0)
-
     if lagging.is_running:
         lagging.stop()
     with others[0].client(wait_for_ready=True) as client:
         def write():
             for _ in range(20):
                 client.put("filler")
-            return all(log_start(member) > 60 for member in others)
+            return all(member.raft_log_start() > 60 for member in others)
 
         until("the logs are compacted", write, 60, despite=RpcError)
 
