@@ -164,7 +164,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_DURABLE:
         return peer_logs_on_durable(r->logs, h, f);
     case PEER_FORK_CLAIM:
-        return forks_on_claim(r->forks, h->from, f->body);
+        return forks_on_claim(r->forks, h, f);
     case PEER_CONDITION:
         return condition_on_peer(r->condition, h->from, f->body);
     case PEER_FETCH:

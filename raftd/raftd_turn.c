@@ -79,6 +79,7 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
     for (size_t i = 0; i < rd->committed_count; i++)
         revocations_note_entry(&r->revocations, rd->committed[i]);
     feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);
+    forks_on_committed(r->forks, rd->committed, rd->committed_count);
     succession_on_committed(r->succession, rd->committed, rd->committed_count);
     divergence_on_committed(r->divergence, rd->committed, rd->committed_count);
     for (size_t i = 0; i < rd->aborted_count; i++)

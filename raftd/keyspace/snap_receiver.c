@@ -299,22 +299,29 @@ void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_f
 
 /* ---- activating ---- */
 
-/* In a later term, this member may have committed writes with another leader. */
+/* In a later term, this member may have committed writes with another leader. A process that is reset
+ * with its memory keeps its term, but then owes a proof. */
 static bool has_copy_from(const struct snap_receiver *in, uint64_t id)
 {
     return in->source_process != 0 && in->source_process == peers_process(in->args.peers, id) &&
-           in->source_term == raft_get_term(consensus_raft(in->args.consensus));
+           in->source_term == raft_get_term(consensus_raft(in->args.consensus)) &&
+           !forks_owes_proof(in->args.forks, id);
 }
 
 static bool sender_may_lack_writes(const struct snap_receiver *in)
 {
+    const struct raft_status *status = consensus_status(in->args.consensus);
     /* A corrupt keyspace reports no applied index. */
-    bool may_have_writes =
-        feed_applied_index(in->args.feed) != 0 || stored_link_is_repairing(in->args.stored);
+    bool is_repairing = stored_link_is_repairing(in->args.stored);
+    /* A WAL repair leaves a log without entries, of which nothing can be proven or lost. */
+    bool needs_proof = !is_repairing || status->last_index >= status->first_index;
 
-    return hashes_is_suspect(in->args.hashes) ||
-           (!has_copy_from(in, in->from) && may_have_writes &&
-            forks_may_lack_own_writes(in->args.forks, in->from));
+    if (hashes_is_suspect(in->args.hashes))
+        return true;
+    if (has_copy_from(in, in->from) || (!is_repairing && feed_applied_index(in->args.feed) == 0))
+        return false;
+    return forks_may_lack_own_writes(in->args.forks, in->from) ||
+           (needs_proof && forks_owes_proof(in->args.forks, in->from));
 }
 
 /* A leader's snapshot replaces the log too, and the former keyspace lacks the log's end. */
@@ -434,6 +441,7 @@ static void activate(struct snap_receiver *in)
     const struct raft *raft = consensus_raft(in->args.consensus);
     const char *why_keep = why_keep_former(in); /* It depends on the previous source. */
 
+    forks_on_snapshot(in->args.forks, raft_leader(raft), sender_may_lack_writes(in));
     in->state = SNAP_IN_ACTIVATING;
     if (stored_link_is_repairing(in->args.stored)) { /* No SNAP_DONE follows. */
         in->source_process = peers_process(in->args.peers, raft_leader(raft));

@@ -38,7 +38,7 @@ struct snap_receiver_args {
     struct transfers *transfers;
     struct differences *differences;
     struct hashes *hashes;
-    const struct forks *forks;
+    struct forks *forks;
     struct revocations *revocations;
     const struct raftd_members *members;
     /* Called before a keyspace can be activated. A negative errno drops it. */

@@ -53,28 +53,59 @@ static bool is_from_etcd(struct bytes data)
     return proto_payload_decode(data, &payload) == 0 && payload.origin_member == PROTO_ORIGIN_ETCD;
 }
 
+uint32_t fork_entry_checksum(raft_term term, struct bytes data)
+{
+    return crc32c((uint32_t)term, data.data, MIN(data.len, (size_t)SAMPLE_BYTES));
+}
+
+/* The data is valid until `chunk` or the core changes. */
+static bool read_entry(const struct fork_log *log, raft_index index, struct wal_entries *chunk,
+                       raft_term *ret_term, struct bytes *ret_data)
+{
+    const struct raft_entry *entry = log->raft != NULL ? raft_log_entry(log->raft, index) : NULL;
+    struct raft_status status;
+
+    fork_log_get_status(log, &status);
+    if (index < status.first_index || fork_log_term(log, index, ret_term) != 0)
+        return false;
+    if (entry != NULL)
+        *ret_data = raft_entry_bytes(entry);
+    else if (log->wal != NULL && wal_read_entries(log->wal, index, index, 1, chunk) == 0 &&
+             chunk->count != 0 && chunk->entries[0].term == *ret_term)
+        *ret_data = chunk->entries[0].data;
+    else
+        return false;
+    return true;
+}
+
 /* Returns false for an entry that is empty or cannot be read, and for those that no leader wrote:
  * the entries of term 1, and etcd's. */
 static bool take_sample(const struct fork_log *log, raft_index index, struct fork_sample *ret)
 {
     CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
-    const struct raft_entry *entry = log->raft != NULL ? raft_log_entry(log->raft, index) : NULL;
-    struct bytes data = BYTES_EMPTY;
-    struct raft_status status;
+    struct bytes data;
     raft_term term;
 
-    fork_log_get_status(log, &status);
-    if (index < status.first_index || fork_log_term(log, index, &term) != 0 || term <= 1)
+    if (!read_entry(log, index, &chunk, &term, &data) || term <= 1 || data.len == 0 ||
+        is_from_etcd(data))
         return false;
-    if (entry != NULL)
-        data = raft_entry_bytes(entry);
-    else if (log->wal != NULL && wal_read_entries(log->wal, index, index, 1, &chunk) == 0 &&
-             chunk.count != 0 && chunk.entries[0].term == term)
-        data = chunk.entries[0].data;
-    if (data.len == 0 || is_from_etcd(data))
-        return false;
-    *ret = (struct fork_sample){index, crc32c(0, data.data, MIN(data.len, (size_t)SAMPLE_BYTES))};
+    *ret = (struct fork_sample){index, fork_entry_checksum(term, data)};
     return true;
+}
+
+raft_index fork_log_put_checksums(const struct fork_log *log, raft_index last, struct buf *out)
+{
+    CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
+    uint32_t checksums[SAMPLE_REACH];
+    size_t count = 0;
+    struct bytes data;
+    raft_term term;
+
+    while (count < SAMPLE_REACH && read_entry(log, last - count, &chunk, &term, &data))
+        checksums[count++] = fork_entry_checksum(term, data);
+    for (size_t i = count; i > 0; i--)
+        wire_put_u32(out, checksums[i - 1]);
+    return last + 1 - count;
 }
 
 /* The first index in low..high with the term of `high`. */

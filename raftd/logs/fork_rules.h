@@ -44,6 +44,9 @@ struct fork_log {
 /* Without a core these read the WAL, and the status has only the term and the log's indexes. */
 void fork_log_get_status(const struct fork_log *log, struct raft_status *ret);
 int fork_log_term(const struct fork_log *log, raft_index index, raft_term *ret);
+uint32_t fork_entry_checksum(raft_term term, struct bytes data);
+/* Appends the checksums of the few entries that end with `last`, and returns the index of the first. */
+raft_index fork_log_put_checksums(const struct fork_log *log, raft_index last, struct buf *out);
 
 void fork_claim_fini(struct fork_claim *c);
 /* These fill an all-zero claim: one of the first two, and the third. `earlier` is an earlier claim
@@ -85,7 +88,7 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
     "lacks (docs/repair.md). Otherwise delete it"
 /* Why the keyspace is kept if the leader does not vouch for this member. */
 #define ROLLBACK_IS_POSSIBLE_TEXT                                                                  \
-    "other members have restarted while this one was behind. If their disks were rolled back, "    \
+    "other members may have restarted while this one was behind. If they were rolled back, "       \
     "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it"
 
 /* A member whose log is proven to be of another history. */

@@ -1,7 +1,8 @@
 /*
  * Exchanges the claims of fork_rules.h. A member sends its claim once a second, and ahead of a Raft
  * message if a term, the table or the log's start has changed. Only one of two members may still have the entries that
- * prove a fork, so each also says whether it has found one, and for whose logs it vouches.
+ * prove a fork, so each also says whether it has found one, for whose logs it vouches, and whose entries it
+ * has proven to be of its own history.
  */
 #include "raftd/logs/forks.h"
 
@@ -24,6 +25,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"
 #include "raftd/logs/fork_rules.h"
+#include "raftd/logs/proof.h"
 #include "raftd/logs/vouches.h"
 #include "raftd/members/notices.h"
 #include "raftd/members/membership.h"
@@ -46,6 +48,9 @@ struct other {
     raft_index blind_join;
     bool is_logged;
     uint64_t told_edition[PEER_LANE_COUNT];
+    struct proof proof;
+    struct buf records;            /* struct proof_record, of its last claim on the main lane */
+    uint64_t connection, heard_ms; /* likewise */
 };
 
 struct forks {
@@ -86,12 +91,19 @@ struct forks *forks_new(const struct forks_args *args)
     return f;
 }
 
+static void other_fini(struct other *o)
+{
+    fork_claim_fini(&o->claim);
+    proof_fini(&o->proof);
+    buf_fini(&o->records);
+}
+
 void forks_free(struct forks *f)
 {
     if (f == NULL)
         return;
     for (size_t i = 0; i < f->count; i++)
-        fork_claim_fini(&f->others[i].claim);
+        other_fini(&f->others[i]);
     fork_claim_fini(&f->own);
     vouches_free(f->vouches);
     free(f);
@@ -119,6 +131,46 @@ static struct other *get_other(struct forks *f, uint64_t id)
 static struct fork_log own_log(const struct forks *f)
 {
     return (struct fork_log){consensus_raft(f->args.consensus), disk_wal(f->args.disk)};
+}
+
+/* A member that has restarted or was behind regains its proofs from the others. */
+static void inherit_proofs(struct forks *f, const struct other *giver)
+{
+    struct wire_reader r = wire_reader(buf_bytes(&giver->records));
+    struct proof_record record;
+
+    while (proof_record_read(&r, &record)) {
+        bool is_third = record.id != giver->id && peers_has(f->args.peers, record.id);
+        struct other *third = is_third ? get_other(f, record.id) : NULL;
+
+        if (third != NULL)
+            proof_inherit(&third->proof, &record, &giver->proof);
+    }
+}
+
+void forks_on_committed(struct forks *f, struct raft_entry *const *entries, size_t count)
+{
+    if (count == 0 || f->count == 0)
+        return;
+    for (size_t i = 0; i < count; i++) {
+        uint32_t checksum = fork_entry_checksum(entries[i]->term, raft_entry_bytes(entries[i]));
+
+        for (struct other *o = f->others; o != f->others + f->count; o++)
+            proof_note_entry(&o->proof, entries[i]->index, checksum);
+    }
+    for (struct other *o = f->others; o != f->others + f->count; o++)
+        if (proof_follow(&o->proof, f->seen.commit))
+            inherit_proofs(f, o);
+}
+
+void forks_on_snapshot(struct forks *f, uint64_t leader, bool may_be_other_history)
+{
+    for (struct other *o = f->others; o != f->others + f->count; o++) {
+        if (may_be_other_history)
+            proof_withdraw(&o->proof);
+        if (o->id == leader)
+            o->proof.needed = 0;
+    }
 }
 
 void forks_refresh(struct forks *f)
@@ -162,8 +214,28 @@ static const struct fork_claim *own_claim(struct forks *f)
 
 /* ---- telling ---- */
 
+static void encode_proofs(const struct forks *f, const struct other *to, struct buf *out)
+{
+    CLEANUP(buf_fini) struct buf checksums = BUF_INIT;
+    const struct fork_log log = own_log(f);
+    struct proof_record record;
+
+    for (const struct other *o = f->others; o != f->others + f->count; o++) {
+        record = proof_record_of(&o->proof, o->id, !peers_is_up(f->args.peers, o->id));
+        proof_record_encode(out, &record);
+    }
+    if (f->is_in_repair || (to->sequence != 0 && !proof_is_owed(&to->proof)))
+        return;
+    record =
+        (struct proof_record){.id = f->args.self->member_id,
+                              .first = fork_log_put_checksums(&log, f->own.commit, &checksums)};
+    record.checksums = buf_bytes(&checksums);
+    proof_record_encode(out, &record);
+}
+
 static void tell(struct forks *f, struct other *o, enum peer_lane lane)
 {
+    CLEANUP(buf_fini) struct buf records = BUF_INIT;
     const struct fork_claim *own;
     struct buf *b;
 
@@ -175,6 +247,8 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
         return;
     }
     own = f->is_in_repair ? &f->own : own_claim(f);
+    if (lane == PEER_LANE_MAIN)
+        encode_proofs(f, o, &records);
     b = peers_begin(f->args.peers, o->id, lane, PEER_FORK_CLAIM);
     if (b == NULL)
         return;
@@ -182,6 +256,7 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
     wire_put_u64(b, ++f->sequence);
     wire_put_u64(b, o->is_proven_here ? o->process : 0);
     vouches_encode(f->vouches, b);
+    wire_put_bytes(b, buf_bytes(&records));
     fork_claim_encode(b, own);
     peers_end(f->args.peers);
     o->told_edition[lane] = f->edition;
@@ -197,7 +272,7 @@ void forks_on_up(struct forks *f, uint64_t id)
     memset(o->told_edition, 0, sizeof(o->told_edition));
     /* A process of an earlier release would never take its predecessor's claim back. */
     if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
-        fork_claim_fini(&o->claim);
+        other_fini(o);
         *o = (struct other){.id = id};
     }
     tell(f, o, PEER_LANE_MAIN);
@@ -215,13 +290,26 @@ static bool knows_a_removal(const struct forks *f, const struct other *o)
     return f->own.removed_count + o->claim.removed_count != 0;
 }
 
+/* Returns whether the member has asked for a proof, and there is news for it. */
+static bool prove(struct forks *f, struct other *o, bool is_continued)
+{
+    const struct proof_record asked = proof_record_find(buf_bytes(&o->records), o->id);
+    bool has_grown;
+
+    proof_check(&o->proof, is_continued, &asked, f->seen.commit);
+    o->proof.is_current &= !is_refused(o);
+    has_grown = proof_follow(&o->proof, f->seen.commit);
+    inherit_proofs(f, o);
+    return has_grown && asked.id != 0;
+}
+
 /* Without a removal, only members that have lost their promises can contradict a commit, and own_log.c
  * has better advice for that. But a fork that a leader has found must outlast its leadership. */
 static void judge(struct forks *f, struct other *o)
 {
     const struct fork_log log = own_log(f);
     const struct fork_claim *own;
-    bool was_vouched_for = vouches_is_given(f->vouches, o->id);
+    bool was_vouched_for = vouches_is_given(f->vouches, o->id), is_continued;
 
     if (o->sequence == 0)
         return;
@@ -230,9 +318,9 @@ static void judge(struct forks *f, struct other *o)
         fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
         ((o->is_proven_here || knows_a_removal(f, o)) && fork_contradicts_a_commit(own, &o->claim));
     o->blind_join = fork_find_blind_join(own, &o->claim);
-    vouches_on_verdict(f->vouches, o->id, is_refused(o), fork_log_continues(&log, &o->claim),
-                       o->claim.last);
-    if (!was_vouched_for && vouches_is_given(f->vouches, o->id))
+    is_continued = fork_log_continues(&log, &o->claim);
+    vouches_on_verdict(f->vouches, o->id, is_refused(o), is_continued, o->claim.last);
+    if (prove(f, o, is_continued) || (!was_vouched_for && vouches_is_given(f->vouches, o->id)))
         tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
     if (is_refused(o) && !o->is_logged) {
         log_error(
@@ -249,36 +337,63 @@ void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
 {
     const struct fork_log log = own_log(f);
     struct other *o = get_other(f, id);
-    bool has_news;
+    bool has_news, is_pending;
 
     if (o == NULL)
         return;
     has_news = f->is_in_repair || o->told_edition[lane] != f->edition;
+    is_pending = vouches_is_pending(f->vouches, id) || (o->sequence != 0 && !o->proof.is_current);
     /* Since the other's claim, this member may have become the leader, or have caught up with it. */
     if (log.raft != NULL && !is_refused(o) &&
-        (has_news || (vouches_is_pending(f->vouches, id) && fork_log_continues(&log, &o->claim))))
+        (has_news || (is_pending && fork_log_continues(&log, &o->claim))))
         judge(f, o);
     if (has_news)
         tell(f, o, lane);
 }
 
-int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
+/* A reset with the memory leaves the process the same, but not its connection, unless a partition has kept
+ * that idle meanwhile. Returns whether the contact has had a gap. */
+static bool take_records(const struct forks *f, struct other *o, uint64_t connection,
+                         struct bytes records, raft_index commit)
+{
+    uint64_t now = self_now_ms(f->args.self);
+    bool has_gap = connection != o->connection || now - o->heard_ms >= VOUCHES_SILENCE_MS;
+
+    if (has_gap)
+        proof_note_gap(&o->proof);
+    o->connection = connection;
+    o->heard_ms = now;
+    buf_clear(&o->records);
+    buf_append_bytes(&o->records, records);
+    o->proof.claimed = commit;
+    o->proof.granted = proof_record_find(records, f->args.self->member_id).through;
+    return has_gap;
+}
+
+int forks_on_claim(struct forks *f, const struct peer_header *h, const struct peer_frame *frame)
 {
     CLEANUP(fork_claim_fini) struct fork_claim claim = {0};
-    struct wire_reader r = wire_reader(body);
+    struct wire_reader r = wire_reader(frame->body);
     uint64_t process = wire_get_u64(&r);
     uint64_t sequence = wire_get_u64(&r);
     uint64_t refused = wire_get_u64(&r);
     struct vouched_list vouched;
+    int e = vouched_list_decode(&r, &vouched);
+    struct bytes records = wire_get_bytes(&r);
+    bool has_gap = false;
     struct other *o;
 
-    if (vouched_list_decode(&r, &vouched) != 0 || sequence == 0 ||
-        fork_claim_decode(wire_rest(&r), &claim) != 0)
+    if (e != 0 || r.bad || sequence == 0 || fork_claim_decode(wire_rest(&r), &claim) != 0)
         return -EBADMSG;
-    o = get_other(f, from);
-    if (o == NULL || (process == o->process && sequence < o->sequence))
+    o = get_other(f, h->from);
+    if (o == NULL)
         return 0;
-    vouches_on_claim(f->vouches, from, process, &vouched, f->seen.commit);
+    if (h->lane == PEER_LANE_MAIN && frame->connection >= o->connection)
+        has_gap = take_records(f, o, frame->connection, records, claim.commit);
+    /* A reset with the memory takes the sequence back too. */
+    if (!has_gap && process == o->process && sequence < o->sequence)
+        return 0;
+    vouches_on_claim(f->vouches, o->id, process, &vouched, f->seen.commit);
     fork_claim_fini(&o->claim);
     o->claim = claim;
     claim.removed = NULL;
@@ -286,8 +401,11 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     o->process = process;
     o->sequence = sequence;
     o->is_proven_there = refused == f->args.self->process;
-    if (consensus_raft(f->args.consensus) != NULL)
-        judge(f, o);
+    if (consensus_raft(f->args.consensus) == NULL)
+        return 0;
+    judge(f, o);
+    if (has_gap && proof_is_owed(&o->proof))
+        tell(f, o, PEER_LANE_MAIN); /* The proof should arrive before a snapshot does. */
     return 0;
 }
 
@@ -307,11 +425,20 @@ bool forks_may_lack_own_writes(const struct forks *f, uint64_t id)
     return vouches_is_withheld(f->vouches, id);
 }
 
+bool forks_owes_proof(const struct forks *f, uint64_t id)
+{
+    const struct other *o = find_other(f, id);
+
+    return o != NULL && proof_is_owed(&o->proof);
+}
+
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id)
 {
     const struct other *o = find_other(f, id);
 
-    return o != NULL && o->blind_join != 0 && forks_may_lack_own_writes(f, id) ? o->blind_join : 0;
+    if (o == NULL || o->blind_join == 0)
+        return 0;
+    return proof_is_owed(&o->proof) || forks_may_lack_own_writes(f, id) ? o->blind_join : 0;
 }
 
 uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m)
@@ -431,7 +558,7 @@ void forks_tick(struct forks *f)
         if (peers_has(f->args.peers, o->id)) {
             tell(f, o, PEER_LANE_MAIN);
         } else if (!is_refused(o) || f->count > PEERS_MAX / 2) {
-            fork_claim_fini(&o->claim);
+            other_fini(o);
             *o = f->others[--f->count];
         }
     }

@@ -13,6 +13,7 @@ struct consensus;
 struct disk;
 struct forks;
 struct notices;
+struct raft_entry;
 struct raft_msg;
 struct raftd_self;
 struct membership;
@@ -34,14 +35,20 @@ void forks_on_up(struct forks *f, uint64_t id);
 void forks_refresh(struct forks *f);
 /* To be called before each Raft message or request for a new log, with the lane of that message. */
 void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane);
-int forks_on_claim(struct forks *f, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
+/* 0 or -EBADMSG */
+int forks_on_claim(struct forks *f, const struct peer_header *h, const struct peer_frame *frame);
+void forks_on_committed(struct forks *f, struct raft_entry *const *entries, size_t count);
+/* To be called when a keyspace with the history of that leader replaces this member's. */
+void forks_on_snapshot(struct forks *f, uint64_t leader, bool may_be_other_history);
 /* Judges the claims that came before the core has started. */
 void forks_start(struct forks *f);
 /* Whether nothing but introductions may pass between this member and that one. */
 bool forks_refuses(const struct forks *f, uint64_t id);
 /* Whether that member cannot vouch that its history includes this member's. */
 bool forks_may_lack_own_writes(const struct forks *f, uint64_t id);
-/* fork_find_blind_join, unless that member vouches for this one. */
+/* Whether that member makes claims, but has not proven that it has this member's committed entries. */
+bool forks_owes_proof(const struct forks *f, uint64_t id);
+/* fork_find_blind_join, unless that member vouches for this one and has given that proof. */
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
 /* fork_avoid_blind_join, for any message and unless this member vouches for its receiver. */
 uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m);

@@ -10,11 +10,8 @@
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
-enum {
-    SILENCE_MS = 2500, /* Claims come once a second. */
-    /* After a silence, claims may still arrive from a process that has exited. */
-    BACKLOG_MS = 30000,
-};
+/* After a silence, claims may still arrive from a process that has exited. */
+enum { BACKLOG_MS = 30000 };
 
 struct other {
     uint64_t id;
@@ -100,8 +97,9 @@ static bool has_kept_running(const struct vouches *v, const struct other *o)
 
     if (o == NULL || !peers_is_up(v->peers, o->id))
         return false;
-    return o->process == 0 || (o->process == o->dialled_process && now - o->heard_ms < SILENCE_MS &&
-                               now >= o->backlog_until_ms);
+    return o->process == 0 ||
+           (o->process == o->dialled_process && now - o->heard_ms < VOUCHES_SILENCE_MS &&
+            now >= o->backlog_until_ms);
 }
 
 static void withdraw(struct other *o, uint64_t commit)
@@ -158,7 +156,7 @@ void vouches_on_claim(struct vouches *v, uint64_t id, uint64_t process,
         if (note_restart(v, id, commit))
             withdraw(o, commit);
         o->backlog_until_ms = 0;
-    } else if (now - o->heard_ms >= SILENCE_MS) {
+    } else if (now - o->heard_ms >= VOUCHES_SILENCE_MS) {
         o->backlog_until_ms = now + BACKLOG_MS;
     }
     o->may_be_ahead &= now < o->backlog_until_ms;

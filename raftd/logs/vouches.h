@@ -14,6 +14,8 @@ struct raftd_self;
 struct membership;
 struct vouches;
 
+enum { VOUCHES_SILENCE_MS = 2500 }; /* Claims come once a second. */
+
 struct vouched_list {
     uint64_t ids[PEERS_MAX + 1]; /* ends with 0 */
 };

@@ -64,7 +64,8 @@ enum peer_type {
     PEER_REVOKED = 28,         /* key IDs of 64 hex digits each */
     PEER_PROPOSE_FOR_KEY = 29, /* u64: the tag of the client's key; then as PEER_PROPOSE_IN_TERM */
     /* Only to a member that answered with PEER_HEADER_KNOWS_FORKS: u64 process, u64 sequence, u64 the
-     * receiver's process if it is refused, the u64 IDs of the members vouched for and a 0, struct fork_claim */
+     * receiver's process if it is refused, the u64 IDs of the members vouched for and a 0,
+     * bytes with a struct proof_record after another, struct fork_claim */
     PEER_FORK_CLAIM = 30,
     PEER_TYPE_MAX = PEER_FORK_CLAIM,
 };

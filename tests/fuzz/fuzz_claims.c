@@ -9,6 +9,7 @@
 #include "lib/wire/wire.h"
 #include "raftd/logs/fork_rules.h"
 #include "raftd/logs/known_logs.h"
+#include "raftd/logs/proof.h"
 #include "raftd/logs/vouches.h"
 #include "raftd/logs/repair_rules.h"
 #include "stored/auth/token_page.h"
@@ -69,6 +70,20 @@ static void read_grant(struct bytes input)
     assert(bytes_eq(buf_bytes(&again), input));
 }
 
+static void read_proofs(struct bytes input)
+{
+    CLEANUP(proof_fini) struct proof p = {0};
+    struct wire_reader r = wire_reader(input);
+    struct proof_record m;
+
+    while (proof_record_read(&r, &m)) {
+        proof_inherit(&p, &m, &(struct proof){.through = m.id, .is_current = true});
+        p.claimed = m.through;
+        proof_check(&p, false, &m, 0);
+        fuzz_touch(proof_record_of(&p, m.id, true).checksums);
+    }
+}
+
 static void read_fork(struct bytes input)
 {
     CLEANUP(fork_claim_fini) struct fork_claim claim = {0};
@@ -76,6 +91,7 @@ static void read_fork(struct bytes input)
     struct wire_reader r = wire_reader(input);
     struct vouched_list vouched;
 
+    read_proofs(input);
     if (vouched_list_decode(&r, &vouched) == 0)
         assert(vouched.ids[PEERS_MAX] == 0);
     if (fork_claim_decode(input, &claim) != 0)

@@ -96,6 +96,17 @@ class Links:
         """Packets between these and those vanish; if `one_way`, only the ones from these. None means all hosts."""
         self._divert(self._pairs(these, those, one_way), NOWHERE)
 
+    @contextlib.contextmanager
+    def redirecting(self, member, original, substitute):
+        """What that member sends to the address of `original` reaches `substitute` meanwhile, and then vanishes."""
+        _run(f"ip -n {substitute.host.name} address add {original.host.ip}/32 dev lo")
+        # Only that member is to know the substitute by this address.
+        subprocess.run([*substitute.host.command, "sysctl", "-q", "net.ipv4.conf.all.arp_ignore=1",
+                        "net.ipv4.conf.all.arp_announce=2"], check=True)
+        self._divert({(member.host, original.host)}, substitute.host.ethernet)
+        yield
+        self.cut(member, original, one_way=True)
+
     def delay(self, round_trip_s, these=None, those=None):
         self._divert(self._pairs(these, those), _lan.delayed_by(round(round_trip_s * 500)) if round_trip_s else None)
 

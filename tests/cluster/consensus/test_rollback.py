@@ -17,6 +17,7 @@ from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.lib import Cluster, RpcError, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
+from tests.lib.load import Load
 from tests.lib.wire.protobuf import msg
 
 NOT_ETCD = "etcd does not detect a rollback"
@@ -216,6 +217,61 @@ def test_second_snapshot_of_a_process_keeps_the_last_copy() -> None:
         newest.wait_log(COPIED, mark)
         holds(newest, "lost", False)
         expect_kept(newest, "lost")
+
+
+def commit_in_another_history(newest: Member, follower: Member) -> None:
+    """The others run on, and remember nothing of it, like machines that are afterwards reset with their memory."""
+    cluster, copy = newest.cluster, Member(newest.cluster, "copy")
+    notes = pathlib.Path(newest.data_dir, "member/known-logs")
+    newest.stop()
+    earlier_notes = notes.read_bytes()
+    cluster.links.cut([newest, copy], cluster.members)
+    cluster.links.reconnect(newest, copy)
+    cluster.others.append(copy)
+    follower.freeze()
+    shutil.copytree(follower.data_dir, copy.data_dir)
+    follower.thaw()
+    copy.name, copy.peer_url, copy.own_way = follower.name, follower.peer_url, cluster.way()
+    with cluster.links.redirecting(newest, follower, copy):
+        start_together([newest, copy])
+        write(newest, "lost")
+        holds(newest, "lost")
+        newest.stop()
+        copy.stop()
+    notes.write_bytes(earlier_notes)  # Later notes would refuse the follower until it has outgrown them.
+
+
+@options(network=True, not_on_etcd=NOT_ETCD)
+def test_reset_with_memory_keeps_the_last_copy() -> None:
+    with Cluster(3, COMPACTS_SOON) as cluster:
+        cluster.start()
+        leader, (follower, newest) = cluster.leader(), cluster.followers()
+        commit_in_another_history(newest, follower)
+        compact_beyond(leader, 200)
+        compact_beyond(follower, 200)
+        cluster.links.heal()
+        newest.start()
+        newest.wait_log(COPIED, newest.start_mark())
+        holds(newest, "lost", False)
+        expect_kept(newest, "lost")
+
+
+@options(cases=("follower", "leader"), not_on_etcd=NOT_ETCD)
+def test_crash_under_load_leaves_no_copy(case: str) -> None:
+    """The member has committed more than it has told the others."""
+    with Cluster(3, COMPACTS_SOON) as cluster:
+        cluster.start()
+        absent = cluster.pick(case)
+        others = [member for member in cluster.members if member is not absent]
+        with Load(others):
+            for _ in range(2):
+                compact_beyond(absent, absent.status().raftIndex)
+                absent.crash()
+                for member in others:
+                    compact_beyond(member, member.status().raftIndex + 100)
+                absent.start()
+                absent.wait_log(COPIED, absent.start_mark())
+        expect("what it has kept", glob.glob(absent.data_dir + "/member/*.kept-*"), [])
 
 
 @options(not_on_etcd=NOT_ETCD)
