@@ -348,7 +348,9 @@ static void make_replication(struct raftd *r)
         .consensus = r->consensus,
         .disk = r->disk,
         .forks = r->forks,
+        .feed = r->feed,
         .hashes = r->hashes,
+        .stored = r->stored,
         .is_keyspace_safe = is_keyspace_safe,
         .user = r,
     });
@@ -495,7 +497,6 @@ static void make_upkeep(struct raftd *r)
     });
     r->publisher = publisher_new(&(struct publisher_args){
         .self = &r->self,
-        .hashes = r->hashes,
         .consensus = r->consensus,
         .members = membership_members(r->membership),
         .feed = r->feed,

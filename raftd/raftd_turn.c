@@ -29,7 +29,6 @@
 #include "raftd/repair/divergence.h"
 #include "raftd/repair/refetch.h"
 #include "raftd/repair/rejoin.h"
-#include "raftd/replication/leader_guard.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
 #include "raftd/replication/retention.h"
@@ -253,7 +252,6 @@ void raftd_tick(void *user)
     leadership_tick(r->leadership);
     moves_settle(r->moves);
     hashes_tick(r->hashes);
-    leader_guard_tick(r->leader_guard);
     corruption_tick(r->corruption);
     comparison_run(r->comparison, publisher_start_index(r->publisher));
     divergence_tick(r->divergence);

@@ -49,7 +49,6 @@ struct hashes {
     uint64_t hash_count; /* ever written to the ring */
     struct peer_hashes peer_hashes[RAFT_MEMBERS_MAX];
     size_t peer_hash_count;
-    uint64_t suspect_index; /* 0: there is no suspicion */
     bool diverged;
     bool hash_agreed; /* with some member, since the start */
     uint64_t hash_tick, hash_mismatches;
@@ -230,8 +229,6 @@ static void compare_hashes(struct hashes *h)
         judge(h);
     }
     judge_votes(h);
-    if (h->suspect_index != 0 && hashes_confirmed_index(h) >= h->suspect_index)
-        h->suspect_index = 0;
 }
 
 static struct proto_fingerprint fingerprint_of(const struct hashes *h, uint64_t id)
@@ -337,11 +334,6 @@ void hashes_note_copy(struct hashes *h, bool is_copy)
 {
     h->is_copy = is_copy;
     h->fingerprint_is_confirmed = false;
-}
-
-void hashes_suspect(struct hashes *h, uint64_t index)
-{
-    h->suspect_index = index;
 }
 
 void hashes_announce(struct hashes *h)
@@ -498,16 +490,6 @@ bool hashes_diverged(const struct hashes *h)
 bool hashes_forbid_reads(const struct hashes *h)
 {
     return h->diverged || differences_forbid_reads(h->args.differences);
-}
-
-bool hashes_is_suspect(const struct hashes *h)
-{
-    return h->suspect_index != 0;
-}
-
-bool hashes_hold_requests(const struct hashes *h)
-{
-    return hashes_is_suspect(h) && !hashes_forbid_reads(h);
 }
 
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)

@@ -38,8 +38,6 @@ void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
 void hashes_note_fingerprint(struct hashes *h, const struct proto_fingerprint *m);
 /* Takes whether this member's keyspace is a copy that proves nothing (upkeep/comparison.h). */
 void hashes_note_copy(struct hashes *h, bool is_copy);
-/* Suspects this member's chain until a majority has it from that index on. Index 0 ends the suspicion. */
-void hashes_suspect(struct hashes *h, uint64_t index);
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
 /* Sends the applied index and its hash to all members ahead of the next interval. */
 void hashes_announce(struct hashes *h);
@@ -69,9 +67,6 @@ bool hashes_diverged(const struct hashes *h);
 /* Whether it does, or no majority has settled a difference in time (differences.h). It then refuses linearizable
  * reads and writes. */
 bool hashes_forbid_reads(const struct hashes *h);
-bool hashes_is_suspect(const struct hashes *h);
-/* Whether linearizable reads and writes wait for the end of that suspicion, or for their refusal. */
-bool hashes_hold_requests(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
 /* The newest contents hash of any member, this one included. It is all zero if there is none. If a

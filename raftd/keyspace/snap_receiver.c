@@ -316,8 +316,6 @@ static bool sender_may_lack_writes(const struct snap_receiver *in)
     /* A WAL repair leaves a log without entries, of which nothing can be proven or lost. */
     bool needs_proof = !is_repairing || status->last_index >= status->first_index;
 
-    if (hashes_is_suspect(in->args.hashes))
-        return true;
     if (has_copy_from(in, in->from) || (!is_repairing && feed_applied_index(in->args.feed) == 0))
         return false;
     return forks_may_lack_own_writes(in->args.forks, in->from) ||
@@ -409,7 +407,6 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     in->source_process = peers_process(in->args.peers, in->from);
     in->source_term = in->term;
     hashes_reset(in->args.hashes);
-    hashes_suspect(in->args.hashes, 0);
     differences_settle_all(in->args.differences, UINT64_MAX);
     feed_on_snapshot(in->args.feed, &meta);
     in_clear(in, true); /* `meta` points into the buffer that this clears. */

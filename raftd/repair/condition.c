@@ -60,9 +60,6 @@ static enum condition_state own_state(const struct condition *c)
         return CONDITION_REPAIRING;
     if (!stored_link_is_up(c->args.stored) || hashes_diverged(c->args.hashes))
         return CONDITION_UNKNOWN;
-    /* A leader's suspicion may end only by the hash of a member that it has repaired. */
-    if (hashes_is_suspect(c->args.hashes) && !consensus_is_leader(c->args.consensus))
-        return CONDITION_UNKNOWN;
     /* Nobody may give up a keyspace for this one, which would not be sent. */
     if (differences_index(c->args.differences, DIFFERENCE_CONTENTS) != 0)
         return CONDITION_UNKNOWN;

@@ -142,7 +142,6 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
     condition_clear_repair(f->args.condition);
     if (!f->args.history->is_open)
         return;
-    hashes_suspect(f->args.hashes, 0);
     repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
     log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
              "; the former keyspace is kept in the newest %s/" DATA_DB_CORRUPT "*%s",

@@ -1,84 +1,88 @@
-/*
- * Saves the entries that a leader replaces, and suspects the keyspace after a blind join. The suspicion is
- * stored as the keyspace's mark KEEP, so it ends with that keyspace, and a repair keeps the keyspace.
- */
+/* Saves the entries that a leader replaces, and has the keyspace replaced instead of a blind join. */
 #include "raftd/replication/leader_guard.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
+#include "lib/proto/messages.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
-#include "raftd/identity/identity.h"
+#include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/logs/fork_rules.h"
 #include "raftd/logs/forks.h"
 #include "raftd/logs/kept_entries.h"
 #include "raftd/self.h"
 
-enum { FAILURE_LOG_MS = 10000 };
-#define SUSPECT_TEXT "its history could not be compared with the leader's at entry "
+enum {
+    FAILURE_LOG_MS = 10000,
+    PROOF_WAIT_MS = 3000, /* Claims and hashes come once a second. */
+};
 
 struct leader_guard {
     struct leader_guard_args args;
-    char *db_dir;
-    bool has_mark;
+    uint64_t join_index, replace_at_ms; /* of the blind join that this member has last refused */
     struct log_pace failure_pace;
 };
-
-static void begin_suspicion(struct leader_guard *g, uint64_t index)
-{
-    log_info("this member's log meets the leader's only at the compacted entry %" PRIu64
-             ", so linearizable reads and writes wait until a majority has its chain hash",
-             index);
-    hashes_suspect(g->args.hashes, index);
-    g->has_mark = true;
-}
 
 struct leader_guard *leader_guard_new(const struct leader_guard_args *args)
 {
     struct leader_guard *g = xcalloc(1, sizeof(*g));
-    CLEANUP(freep) char *mark = NULL;
 
     g->args = *args;
-    g->db_dir = xasprintf("%s/" DATA_DB, disk_member_dir(args->disk));
-    mark = finding_read(g->db_dir, DATA_KEEP_MARK);
-    g->has_mark = mark != NULL && bytes_has_prefix(bytes_str(mark), BYTES_LIT(SUSPECT_TEXT));
-    /* A forced start makes this history the right one, and may never reach that index. */
-    if (g->has_mark && !identity_is_forcing(disk_identity(args->disk)))
-        begin_suspicion(g, strtoull(mark + strlen(SUSPECT_TEXT), NULL, 10));
     return g;
 }
 
 void leader_guard_free(struct leader_guard *g)
 {
-    if (g != NULL)
-        free(g->db_dir);
     free(g);
 }
 
-static int suspect_after_blind_join(struct leader_guard *g, uint64_t leader)
+/* The marks are durable before any entry is accepted, so no restart applies one to this keyspace. */
+static int replace_keyspace(const struct leader_guard *g)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_DB, disk_member_dir(g->args.disk));
+    CLEANUP(freep) char *why = xasprintf(
+        "this member's log meets the leader's only at the compacted entry %" PRIu64, g->join_index);
+    bool sync = !g->args.self->conf->unsafe_no_fsync;
+    int e = kept_entries_save(g->args.disk, feed_durable_index(g->args.feed) + 1);
+
+    if (e == 0)
+        e = finding_write(db, DATA_KEEP_MARK, ROLLBACK_IS_POSSIBLE_TEXT, sync);
+    if (e == 0)
+        e = finding_write(db, DATA_CORRUPT_MARK, why, sync);
+    if (e == 0)
+        stored_link_send(g->args.stored, PROTO_DISCARD, 0, bytes_str(why));
+    return e;
+}
+
+/* The entries of another history could overwrite or compact the only copy of some writes. Returns -EAGAIN
+ * until the histories are known to be the same, or the keyspace is under repair. */
+static int refuse_blind_join(struct leader_guard *g, uint64_t leader)
 {
     uint64_t index = forks_find_blind_join(g->args.forks, leader);
-    CLEANUP(freep) char *text = NULL;
+    uint64_t now = self_now_ms(g->args.self);
+    bool is_due = index == g->join_index && now >= g->replace_at_ms;
     int e;
 
-    if (index == 0 || hashes_is_suspect(g->args.hashes) ||
-        hashes_confirmed_index(g->args.hashes) >= index ||
-        g->args.is_keyspace_safe(g->args.user, leader))
+    if (index == 0 || hashes_confirmed_index(g->args.hashes) >= index ||
+        g->args.is_keyspace_safe(g->args.user, leader)) {
+        g->join_index = 0;
         return 0;
-    text = xasprintf(SUSPECT_TEXT "%" PRIu64 ". If disks were rolled back, it may have writes that "
-                                  "the cluster lacks (docs/repair.md). Otherwise delete it",
-                     index);
-    e = finding_write(g->db_dir, DATA_KEEP_MARK, text, !g->args.self->conf->unsafe_no_fsync);
-    if (e == 0)
-        begin_suspicion(g, index);
-    return e;
+    }
+    if (is_due || index != g->join_index)
+        g->replace_at_ms = now + PROOF_WAIT_MS;
+    g->join_index = index;
+    e = is_due ? replace_keyspace(g) : 0;
+    return e != 0 ? e : -EAGAIN;
 }
 
 static int keep_replaced_entries(const struct leader_guard *g, const struct raft_msg *append)
@@ -101,29 +105,22 @@ static int keep_replaced_entries(const struct leader_guard *g, const struct raft
     return 0;
 }
 
-/* Each message that can make its sender the leader counts, because requests go to the leader at once. */
+/* Each message counts that can make its sender the leader, or can let this member serve a read. */
 bool leader_guard_admits(struct leader_guard *g, const struct raft_msg *m)
 {
     int e;
 
     if ((m->type != RAFT_MSG_APPEND && m->type != RAFT_MSG_HEARTBEAT &&
-         m->type != RAFT_MSG_COMMIT) ||
+         m->type != RAFT_MSG_COMMIT && m->type != RAFT_MSG_READ_INDEX_RESP) ||
         m->term < raft_get_term(consensus_raft(g->args.consensus)))
         return true;
-    e = suspect_after_blind_join(g, m->from);
+    e = refuse_blind_join(g, m->from);
     if (e == 0 && m->type == RAFT_MSG_APPEND)
         e = keep_replaced_entries(g, m);
-    if (e != 0 && log_pace_every(&g->failure_pace, FAILURE_LOG_MS, self_now_ms(g->args.self), NULL))
+    if (e != 0 && e != -EAGAIN &&
+        log_pace_every(&g->failure_pace, FAILURE_LOG_MS, self_now_ms(g->args.self), NULL))
         log_error("this member does not follow the leader, which may lack some of its writes, "
                   "because it cannot keep them in %s: %s",
                   disk_member_dir(g->args.disk), strerror(-e));
     return e == 0;
-}
-
-void leader_guard_tick(struct leader_guard *g)
-{
-    if (!g->has_mark || hashes_is_suspect(g->args.hashes))
-        return;
-    finding_remove(g->db_dir, DATA_KEEP_MARK);
-    g->has_mark = false;
 }

@@ -237,7 +237,7 @@ static bool queue_is_full(const struct proposals *p, size_t more_bytes)
 
 static bool is_held(const struct proposals *p)
 {
-    return !membership_is_named(p->args.membership) || hashes_hold_requests(p->args.hashes);
+    return !membership_is_named(p->args.membership);
 }
 
 /* A new proposal does not overtake those that are queued, except that writes pass a membership

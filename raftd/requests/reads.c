@@ -57,8 +57,7 @@ static struct read_context context(const struct reads *q)
     return (struct read_context){.raft = consensus_raft(q->args.consensus),
                                  .now_ms = self_now_ms(q->args.self),
                                  .timeout_ms = q->args.self->request_timeout_ms,
-                                 .held = !membership_is_named(q->args.membership) ||
-                                         hashes_hold_requests(q->args.hashes)};
+                                 .held = !membership_is_named(q->args.membership)};
 }
 
 static void arm_if_asked(struct reads *q)

@@ -18,7 +18,6 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
-#include "raftd/keyspace/hashes.h"
 #include "raftd/members/naming.h"
 #include "raftd/members/table.h"
 #include "raftd/requests/changes.h"
@@ -188,8 +187,7 @@ static void note_published(struct publisher *p, const char *name)
 {
     const struct raftd_self *self = p->args.self;
 
-    if (p->publish_at_ms == UINT64_MAX || comparison_is_awaited(p->args.comparison) ||
-        hashes_hold_requests(p->args.hashes))
+    if (p->publish_at_ms == UINT64_MAX || comparison_is_awaited(p->args.comparison))
         return;
     p->publish_at_ms = UINT64_MAX;
     p->is_claiming = false;

@@ -12,7 +12,6 @@ struct changes;
 struct comparison;
 struct consensus;
 struct feed;
-struct hashes;
 struct proposer;
 struct publisher;
 struct raftd_members;
@@ -24,7 +23,6 @@ struct publisher_args {
     struct consensus *consensus;
     const struct raftd_members *members;
     struct feed *feed;
-    const struct hashes *hashes;
     struct proposer *proposer;
     struct reads *reads;
     struct changes *changes;

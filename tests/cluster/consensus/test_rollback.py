@@ -219,8 +219,9 @@ def test_second_snapshot_of_a_process_keeps_the_last_copy() -> None:
         expect_kept(newest, "lost")
 
 
-def commit_in_another_history(newest: Member, follower: Member) -> None:
-    """The others run on, and remember nothing of it, like machines that are afterwards reset with their memory."""
+def commit_in_another_history(newest: Member, follower: Member) -> int:
+    """The others run on, and remember nothing of it, like machines that are afterwards reset with their memory.
+    Returns the last term of that history."""
     cluster, copy = newest.cluster, Member(newest.cluster, "copy")
     notes = pathlib.Path(newest.data_dir, "member/known-logs")
     newest.stop()
@@ -236,9 +237,11 @@ def commit_in_another_history(newest: Member, follower: Member) -> None:
         start_together([newest, copy])
         write(newest, "lost")
         holds(newest, "lost")
+        term = newest.status().raftTerm
+        copy.crash()  # A leader that stops would begin another term.
         newest.stop()
-        copy.stop()
     notes.write_bytes(earlier_notes)  # Later notes would refuse the follower until it has outgrown them.
+    return term
 
 
 @options(network=True, not_on_etcd=NOT_ETCD)
@@ -246,7 +249,10 @@ def test_reset_with_memory_keeps_the_last_copy() -> None:
     with Cluster(3, COMPACTS_SOON) as cluster:
         cluster.start()
         leader, (follower, newest) = cluster.leader(), cluster.followers()
-        commit_in_another_history(newest, follower)
+        term = commit_in_another_history(newest, follower)
+        while leader.status().raftTerm <= term:  # Otherwise the newest member could win an election.
+            cluster.move_leader(follower)
+            cluster.move_leader(leader)
         compact_beyond(leader, 200)
         compact_beyond(follower, 200)
         cluster.links.heal()
@@ -298,16 +304,20 @@ def test_log_that_ends_with_a_snapshot() -> None:
         end = int(re.findall(r"the keyspace is now at index (\d+)", newest.log())[-1])
         while leader.status().raftIndex <= end:
             write(leader, "new")
+        with leader.client() as client:
+            client.call("KV/DeleteRange", msg((1, "lost")))  # This must not reach the kept keyspace.
+        write(leader, "later")
         newest.launch()
         with newest.client(wait_for_ready=True) as client:
             read, _ = until(f"{newest} responds", lambda: client.get("lost"), despite=RpcError)
         expect("what it has read of its own history", read, None)
+        holds(newest, "later")
         expect_kept(newest, "lost")
 
 
 @options(not_on_etcd=NOT_ETCD)
 def test_blind_join_of_one_history() -> None:
-    """The quorum needs the member that suspects its keyspace."""
+    """The quorum needs the member that replaces its keyspace."""
     with Cluster(3, COMPACTS_SOON) as cluster:
         cluster.start()
         leader, (absent, member) = cluster.leader(), cluster.followers()
@@ -318,12 +328,13 @@ def test_blind_join_of_one_history() -> None:
         start_together([absent, member, leader])
         catch_up_by_snapshot(member, leader)
         member.stop()
-        write(leader, "ahead")  # Equal hashes before the election would leave no suspicion.
+        write(leader, "ahead")  # Equal hashes before the election would prove the history.
         absent.stop()
         begin_a_term(member, leader)
         member.wait_log("meets the leader's only at the compacted entry", member.start_mark())
         write(member, "new")
-        until("the suspicion ends", lambda: not has_mark(member, "db/KEEP"))
+        holds(member, "ahead")
+        expect("the new keyspace is marked", has_mark(member, "db/KEEP"), False)
 
 
 def wait_connected(member: Member, to: Member, is_connected: bool) -> None:
