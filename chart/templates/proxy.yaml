@@ -13,10 +13,20 @@ no node gets a peer's key, and find the members by one DNS name, so that scaling
 {{- if $tls.enabled }}
   {{- $_ := set $own "peer-trusted-ca-file" "/etc/conclave-tls/ca.crt" }}
 {{- end }}
+{{- /* A client without labels or with the range /0 stands for whole namespaces or for all addresses, as the default does. */}}
+{{- $clientsAreNamed := $.Values.networkPolicy.enabled }}
+{{- range $.Values.networkPolicy.clients }}
+  {{- $cidr := dig "ipBlock" "cidr" "/0" . }}
+  {{- $labels := list }}
+  {{- range compact (list .podSelector .namespaceSelector) }}
+    {{- $labels = append $labels (or .matchLabels .matchExpressions) }}
+  {{- end }}
+  {{- if and (hasSuffix "/0" $cidr) (not (compact $labels)) }}{{ $clientsAreNamed = false }}{{ end }}
+{{- end }}
 {{- if ne (empty $tls.requireCertificates) (empty .existingSecret) }}
   {{- fail "The proxies need proxy.existingSecret with tls.client.requireCertificates, and only then." }}
-{{- else if and .existingSecret (not (or $.Values.auth.enabled $.Values.networkPolicy.enabled)) }}
-  {{- fail "The proxies ask for no certificate, so they would open the cluster despite tls.client.requireCertificates. Set auth.enabled or networkPolicy.enabled." }}
+{{- else if and .existingSecret (not (or $.Values.auth.enabled $clientsAreNamed)) }}
+  {{- fail "The proxies ask for no certificate, so they would open the cluster despite tls.client.requireCertificates. Set auth.enabled, or set networkPolicy.enabled and select each of networkPolicy.clients by labels or addresses." }}
 {{- else if .existingSecret }}
   {{- $_ := merge $own (dict "peer-cert-file" "/etc/conclave-tls/tls.crt" "peer-key-file" "/etc/conclave-tls/tls.key") }}
 {{- end }}

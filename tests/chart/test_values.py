@@ -139,6 +139,21 @@ def test_conventions():
 
 
 @options(needs=NEEDS)
+def test_proxies_without_logins_need_named_clients():
+    values = GITOPS | {"auth": {"enabled": False}, "proxy": {"enabled": True, "existingSecret": "p"},
+                       "tls": {"peer": {"existingSecret": "peer"}, "client": {"existingSecret": "client", "requireCertificates": True}}}
+    labels = {"matchLabels": {"app": "a"}}
+    named = [{"podSelector": labels, "namespaceSelector": {}}, {"namespaceSelector": labels}, {"ipBlock": {"cidr": "10.0.0.0/24"}},
+             {"podSelector": {"matchExpressions": [{"key": "app", "operator": "Exists"}]}}]
+    unnamed = [{"namespaceSelector": {}}, {"podSelector": {"matchLabels": {}}}, {"ipBlock": {"cidr": "0.0.0.0/0"}}]
+    for policy in {"enabled": True}, {"clients": named}, *({"enabled": True, "clients": [*named, one]} for one in unnamed):
+        expect_refusal(helm("template", "store", CHART, values=values | {"networkPolicy": policy}), "would open the cluster")
+    for clients in named, []:
+        objects = render(**values, networkPolicy={"enabled": True, "clients": clients})
+        expect("whether the proxies have a policy", ("NetworkPolicy", f"{NAME}-proxy") in objects)
+
+
+@options(needs=NEEDS)
 def test_network_policy_without_clients_admits_only_the_release():
     spec = render(networkPolicy={"enabled": True, "clients": [], "scrapers": []})["NetworkPolicy", f"{NAME}-member"]["spec"]
     expect("who reaches which port", [([peer["podSelector"]["matchLabels"]["app.kubernetes.io/component"] for peer in rule["from"]],
