@@ -9,6 +9,7 @@
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -49,6 +50,7 @@ void etcd_tree_fini(struct etcd_tree *t)
 {
     v2_store_fini(&t->admin);
     omap_fini(&t->raw_paths);
+    buf_fini(&t->renamed);
     store_members_fini(&t->members);
 }
 
@@ -228,6 +230,46 @@ static bool collides(struct etcd_tree *t, struct bytes raw)
     return false;
 }
 
+/* Notes the topmost node on the path whose name was changed. */
+static void note_renamed(struct etcd_tree *t, struct bytes raw, struct bytes path)
+{
+    size_t len = 0;
+    struct bytes key;
+
+    while (len < MIN(raw.len, path.len) && raw.data[len] == path.data[len])
+        len++;
+    if (len == path.len)
+        return;
+    while (len < path.len && path.data[len] != '/')
+        len++;
+    if (!etcd_tree_below(bytes_of(path.data, len), keys_top, &key))
+        return;
+    buf_append(&t->renamed, &key.len, sizeof(key.len));
+    buf_append_bytes(&t->renamed, key);
+}
+
+int etcd_tree_check_names(struct etcd_tree *t, char **ret_error)
+{
+    CLEANUP(buf_fini) struct buf why = BUF_INIT;
+    struct bytes key, cause;
+    enum v2_error error;
+
+    for (size_t at = 0; at < t->renamed.len; at += sizeof(key.len) + key.len) {
+        memcpy(&key.len, t->renamed.data + at, sizeof(key.len));
+        key.data = t->renamed.data + at + sizeof(key.len);
+        if (v2_store_find(t->keys, key, &error, &cause) == NULL)
+            continue;
+        buf_appendf(&why, "the name of ");
+        go_text_json(&why, key);
+        buf_appendf(&why, " is not UTF-8, so its clients would no longer find it. Rename or delete "
+                          "it under etcd");
+        buf_append_u8(&why, '\0');
+        return refuse((const char *)why.data, ret_error);
+    }
+    buf_clear(&t->renamed);
+    return 0;
+}
+
 static bool is_refused(const struct etcd_tree *t, const struct proto_v2_write *m)
 {
     const struct v2_node *n;
@@ -318,6 +360,7 @@ int etcd_tree_apply(struct etcd_tree *t, const struct etcd_entry *e, char **ret_
             "its log has keys that differ only in bytes that are not UTF-8, and etcd's snapshots keep only one of them. Rename those keys under etcd, and let it take a snapshot (--snapshot-count 1 and one more write)",
             ret_error);
     if (request.kind == ETCD_TREE_WRITE) {
+        note_renamed(t, request.raw_path, request.write.path);
         write_key(t, &request.write);
     } else if (request.kind == ETCD_TREE_EXPIRE && (int64_t)request.expire_ns >= t->next_end_ns) {
         t->next_end_ns = v2_store_expire_before(t->keys, (int64_t)request.expire_ns);

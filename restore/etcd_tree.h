@@ -21,8 +21,9 @@ struct etcd_tree {
     struct v2_store admin; /* /2 */
     struct store_members members;
     struct omap
-        raw_paths;  /* hash of a path that was not UTF-8, to the hash of its bytes in the log */
-    int64_t now_ns; /* what is left of TTLs is counted from */
+        raw_paths;      /* hash of a path that was not UTF-8, to the hash of its bytes in the log */
+    struct buf renamed; /* the paths of such nodes since the last check, each after its length */
+    int64_t now_ns;     /* what is left of TTLs is counted from */
     int64_t next_end_ns;     /* no node ends before; etcd looks twice a second */
     bool refuses_dir_update; /* as etcd 3.5 and later do; the caller sets it */
     bool is_admin_changed;   /* by the newest entry */
@@ -35,6 +36,8 @@ void etcd_tree_fini(struct etcd_tree *t);
 int etcd_tree_load(struct etcd_tree *t, struct bytes json, char **ret_error);
 /* Executes an entry, whatever it is; likewise. */
 int etcd_tree_apply(struct etcd_tree *t, const struct etcd_entry *e, char **ret_error);
+/* Refuses if a node exists whose name in the log is not UTF-8, since its clients would no longer find it. */
+int etcd_tree_check_names(struct etcd_tree *t, char **ret_error);
 /* After the last entry: users and roles become those of `keys`. */
 int etcd_tree_finish(struct etcd_tree *t, char **ret_error);
 

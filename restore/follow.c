@@ -418,7 +418,7 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
         t->term = e->term;
         note_facts(f);
     }
-    return 0;
+    return t->index < committed_index(f) ? 0 : etcd_tree_check_names(&t->tree, &f->error);
 }
 
 /* The database is read before the log, which then has the entries that led to it. */

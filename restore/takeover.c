@@ -373,7 +373,7 @@ static int carry(void *user, struct wal *wal, char **ret_error)
         r = wal_append(wal, &(struct wal_batch){.entries = entries, .entry_count = count}, false);
         t->carried_count += count;
     }
-    return r;
+    return r == 0 ? etcd_tree_check_names(&t->tree, ret_error) : r;
 }
 
 /* A v2 backup without --with-v3 has a database without keys. */

@@ -4,8 +4,9 @@ import pathlib
 
 from tests.cluster.shared.snapshots import ctl, restore_args, run
 from tests.cluster.shared.v2 import Keys
-from tests.lib import Cluster, Target, expect, options
+from tests.lib import Cluster, Target, expect, expect_in, options, until
 from tests.lib.wire.protobuf import msg
+from tests.lifecycle.follower import Follower
 from tests.parity.test_migration_rules import QUICK
 
 
@@ -101,6 +102,29 @@ def test_v2_values_are_compared():
             path.write_bytes(path.read_bytes().replace(right, wrong))
         expect_repair_of_the_third(cluster)
         expect("its value", Keys(odd).do("GET", "/key")[1]["node"]["value"], right.decode())
+
+
+@options(not_on_etcd="it only opens its own")
+def test_v2_key_that_would_be_renamed_is_refused():
+    with Cluster(1, ["--enable-v2=true", *QUICK], target=Target("etcd")).start() as cluster:
+        member = cluster.members[0]
+        for path in "/caf%E9/key", "/key":
+            Keys(member).do("PUT", path, {"value": b"\xe9"})
+        cause, follower = "is not UTF-8, so its clients would no longer find it", Follower(member)
+        expect_in(cause, until("an adoption is refused while etcd runs", lambda: follower.status.get("error")))
+        follower.kill()
+        stop_etcd(cluster)
+        member.launch()
+        until("the migration is refused", lambda: member.proc.poll() is not None)
+        expect_in(cause, member.log())
+        member.proc, member.target = None, Target("etcd")
+        member.start()
+        expect("etcd's status for that key", Keys(member).do("GET", "/caf%E9/key")[0], 200)
+        node = Keys(member).do("GET", "/key")[1]["node"]
+        Keys(member).do("DELETE", "/caf%E9?recursive=true")
+        stop_etcd(cluster)
+        member.start()
+        expect("the other key", Keys(member).do("GET", "/key")[1]["node"], node)
 
 
 @options(not_on_etcd="it only opens its own")
