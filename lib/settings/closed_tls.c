@@ -9,10 +9,8 @@
 #include "lib/datadir/layout.h"
 #include "lib/tls/tls_etcd.h"
 #include "lib/util/macros.h"
-#include "lib/util/net/network.h"
 #include "lib/util/fs/same_file.h"
 #include "lib/util/text/text.h"
-#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 struct side {
@@ -160,45 +158,4 @@ char *closed_tls_obstacle(const struct etcd_settings *s)
 bool closed_tls_checks_scrapers(const struct etcd_settings *s)
 {
     return has_https(s, "listen-metrics-urls") && verifies(s, &clients);
-}
-
-/* Parses `text` into `u`, which may hold an earlier URL. False unless its scheme begins with `scheme`. */
-static bool parse_url(const char *text, const char *scheme, struct url *u)
-{
-    CLEANUP(freep) char *error = NULL;
-
-    url_fini(u);
-    return url_parse(bytes_str(text), u, &error) == 0 && starts_with(u->scheme, scheme);
-}
-
-/* Whoever reaches a loopback address is on this host, and reaches its other addresses too. */
-static bool clients_are_served_at(const struct etcd_settings *s, const char *host)
-{
-    const char *http_urls = text_of(s, "listen-client-http-urls");
-    CLEANUP(url_list_fini) struct url_list urls = {0};
-    CLEANUP(url_fini) struct url u = {0};
-    struct network address;
-    bool is_loopback =
-        network_parse_address(bytes_str(host), &address) && network_is_loopback(&address);
-
-    url_list_split(bytes_str(is_set(http_urls) ? http_urls : text_of(s, "listen-client-urls")),
-                   &urls);
-    for (size_t i = 0; i < urls.count; i++)
-        if (parse_url(urls.items[i], "http", &u) &&
-            (is_loopback || strcmp(u.host, host) == 0 || strcmp(u.host, "0.0.0.0") == 0 ||
-             strcmp(u.host, "::") == 0 || *u.host == '\0'))
-            return true;
-    return false;
-}
-
-bool closed_tls_relies_on_scraper_check(const struct etcd_settings *s)
-{
-    CLEANUP(url_list_fini) struct url_list urls = {0};
-    CLEANUP(url_fini) struct url u = {0};
-
-    url_list_split(bytes_str(text_of(s, "listen-metrics-urls")), &urls);
-    for (size_t i = 0; verifies(s, &clients) && i < urls.count; i++)
-        if (parse_url(urls.items[i], "https", &u) && !clients_are_served_at(s, url_dial_host(&u)))
-            return true;
-    return false;
 }

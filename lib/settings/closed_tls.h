@@ -5,6 +5,9 @@
 #include <stdbool.h>
 
 #define METRICS_SAN_SETTING "metrics-client-san-verification"
+#define METRICS_SAN_QUESTION                                                                       \
+    "at listen-metrics-urls, etcd refuses a certificate that does not name the address that it "   \
+    "connects from. Set " METRICS_SAN_SETTING " to true to keep that, or to false"
 
 struct etcd_settings {
     const char *(*text)(const void *user, const char *name);
@@ -19,7 +22,5 @@ struct etcd_settings {
 char *closed_tls_obstacle(const struct etcd_settings *s);
 /* Whether etcd compares the certificates of scrapers with their addresses. */
 bool closed_tls_checks_scrapers(const struct etcd_settings *s);
-/* Whether it does so at an address where no client port serves the same routes without that check. */
-bool closed_tls_relies_on_scraper_check(const struct etcd_settings *s);
 
 #endif

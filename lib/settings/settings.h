@@ -56,6 +56,8 @@ struct settings_error {
 struct settings_notice {
     bool warning;
     char *text;
+    const char *skipped;   /* the setting that an ignored key of a security block means, or NULL */
+    bool is_in_peer_block; /* that key */
 };
 
 struct settings {
@@ -167,6 +169,9 @@ void settings_round(struct settings *s);
  * data directory is ours, those files made and everything loaded as the daemons will: -EINVAL as
  * above. */
 int settings_check_tls(struct settings *s, struct settings_error *ret_error);
+/* Refuses a TLS port that admits more than the settings seem to say. `env` is that of the daemons. */
+int settings_check_tls_ports(const struct settings *s, char *const *env,
+                             struct settings_error *ret_error);
 void settings_derive_tls(struct settings *s);
 int settings_prepare_tls(struct settings *s, struct settings_error *ret_error);
 /* Loads the certificate files that are given, and makes none. */

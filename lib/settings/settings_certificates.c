@@ -10,6 +10,7 @@
 #include <string.h>
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/names.h"
+#include "lib/settings/closed_tls.h"
 #include "lib/tls/tls.h"
 #include "lib/tls/tls_crl.h"
 #include "lib/util/xmalloc.h"
@@ -189,6 +190,19 @@ static int verify_for_peers(const struct review *r)
     return verify_use(r, &use);
 }
 
+static const char *text_of(const void *settings, const char *name)
+{
+    return settings_text(settings, name);
+}
+
+/* Not an error, because `conclave adopt` runs this check too, and then adds the setting itself. */
+static void warn_of_scrapers(const struct review *r)
+{
+    if (r->etcd_members > 0 && !settings_is_given(r->settings, METRICS_SAN_SETTING) &&
+        closed_tls_checks_scrapers(&(struct etcd_settings){.text = text_of, .user = r->settings}))
+        r->warn("a migration in place will be refused, but not an adoption: " METRICS_SAN_QUESTION);
+}
+
 int settings_verify_certificates(const struct settings *s, void (*warn)(const char *text),
                                  struct settings_error *e)
 {
@@ -207,6 +221,7 @@ int settings_verify_certificates(const struct settings *s, void (*warn)(const ch
     if (given(s, "cluster-trust-dir"))
         return 0;
     r.etcd_members = count_etcd_members(s);
+    warn_of_scrapers(&r);
     if (settings_serves_given_certificate(s, "peer") &&
         strcmp(settings_text(s, "proxy"), "off") == 0 && verify_for_peers(&r) < 0)
         return -1;

@@ -10,7 +10,9 @@
 #include <string.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/settings/closed_tls.h"
 #include "lib/tls/tls.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { CERT_WARN_DAYS = 7 };
@@ -105,12 +107,17 @@ static bool has_secure_url(const struct settings *s, const struct side *side)
     return false;
 }
 
+/* a proxy has no peers, and its certificate towards members is that for peers */
+static bool listens(const struct settings *s, const struct side *side)
+{
+    return side->client_cert == NULL || strcmp(settings_text(s, "proxy"), "off") == 0 ||
+           settings_bool(s, "standby");
+}
+
 static int check_side(struct settings *s, const struct side *side, struct settings_error *e)
 {
     bool is_secure_side = has_secure_url(s, side);
-    /* a proxy has no peers, and its certificate towards members is that for peers */
-    bool serves = side->client_cert == NULL || strcmp(settings_text(s, "proxy"), "off") == 0 ||
-                  settings_bool(s, "standby");
+    bool serves = listens(s, side);
     int r = 0;
 
     /* etcd looks at half a pair for clients only where a URL needs it */
@@ -153,6 +160,74 @@ int settings_check_tls(struct settings *s, struct settings_error *e)
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(sides); i++)
         r = check_side(s, &sides[i], e);
     return r;
+}
+
+static bool limits_names(const struct settings *s, const struct side *side)
+{
+    return given(s, side->allowed_cn) || given(s, side->allowed_hostname);
+}
+
+/* Whether this side's TLS ports would refuse more connections if the ignored key counted. */
+static bool would_restrict(const struct settings *s, const struct side *side,
+                           const struct settings_notice *key)
+{
+    const char *name = key->skipped;
+    bool verifies = settings_bool(s, side->auth) || given(s, side->ca);
+
+    if (strcmp(name, side->auth) == 0)
+        return !verifies;
+    if (strcmp(name, side->ca) == 0)
+        return !given(s, name);
+    if (strcmp(name, side->crl) == 0)
+        return verifies && !given(s, name);
+    if (strcmp(name, side->allowed_cn) == 0 || strcmp(name, side->allowed_hostname) == 0)
+        return verifies && !limits_names(s, side);
+    if (key->is_in_peer_block != (side->client_cert != NULL))
+        return false;
+    if (strcmp(name, METRICS_SAN_SETTING) == 0)
+        return verifies && !key->is_in_peer_block && !settings_is_given(s, name) &&
+               strstr(settings_text(s, "listen-metrics-urls"), "https://") != NULL;
+    return strcmp(settings_text(s, "tls-min-version"), "TLS1.3") != 0 &&
+           (strcmp(name, "tls-min-version") == 0 ||
+            (strcmp(name, "cipher-suites") == 0 && !given(s, name)));
+}
+
+static bool chooses_cas(char *const *env)
+{
+    for (; env != NULL && *env != NULL; env++)
+        if ((starts_with(*env, "SSL_CERT_FILE=") || starts_with(*env, "SSL_CERT_DIR=")) &&
+            strchr(*env, '=')[1] != '\0')
+            return true;
+    return false;
+}
+
+static int check_ports(const struct settings *s, const struct side *side, char *const *env,
+                       struct settings_error *e)
+{
+    for (size_t i = 0; i < s->notice_count; i++) {
+        if (s->notices[i].skipped == NULL || !would_restrict(s, side, &s->notices[i]))
+            continue;
+        settings_error_set(e, 1, "%s. Otherwise the %s port would admit more than this file says",
+                           s->notices[i].text, side->kind);
+        e->located = true;
+        return -EINVAL;
+    }
+    if (!settings_bool(s, side->auth) || given(s, side->ca) || limits_names(s, side) ||
+        chooses_cas(env))
+        return 0;
+    return settings_error_at(s, side->auth, e,
+                             "--%s without a CA file would admit %s certificates from every "
+                             "public CA. Put your CA into a file, and name it in %s",
+                             side->auth, side->kind, side->ca);
+}
+
+int settings_check_tls_ports(const struct settings *s, char *const *env, struct settings_error *e)
+{
+    for (size_t i = 0; i < ARRAY_LEN(sides); i++)
+        if (listens(s, &sides[i]) && has_secure_url(s, &sides[i]) &&
+            check_ports(s, &sides[i], env, e) < 0)
+            return -EINVAL;
+    return 0;
 }
 
 void settings_derive_tls(struct settings *s)

@@ -360,10 +360,21 @@ static bool is_block(const char *path)
 static void warn_of_skipped(struct yaml_reader *rd, const yaml_node_t *key,
                             const yaml_node_t *value, const char *path, const char *advice)
 {
-    const char *word = value->type == YAML_SCALAR_NODE ? bool_word(scalar_text(value)) : NULL;
+    const char *text = value->type == YAML_SCALAR_NODE ? scalar_text(value) : "";
+    const char *word = bool_word(text);
+    const struct setting_def *d = yaml_etcd_flag_in_block(path);
+    struct settings *s = rd->layer->notices;
+    struct settings_notice *notice;
 
-    if (*advice != '\0' && !is_empty(value) && (word == NULL || strcmp(word, "false") != 0))
-        warn_at(rd, key, "%s is ignored, as in etcd; to use it, %s", path, advice);
+    if (*advice == '\0' || is_empty(value) || (word != NULL && strcmp(word, "false") == 0))
+        return;
+    warn_at(rd, key, "%s is ignored, as in etcd; to use it, %s", path, advice);
+    /* No port accepts a version before TLS 1.2 anyway. */
+    if (s == NULL || d == NULL || strcmp(text, "TLS1.2") == 0)
+        return;
+    notice = &s->notices[s->notice_count - 1];
+    notice->skipped = d->alias_of != NULL ? d->alias_of : d->name;
+    notice->is_in_peer_block = strncasecmp(path, "peer-", strlen("peer-")) == 0;
 }
 
 /* The value of a key in a block, or NULL. */

@@ -46,10 +46,25 @@ static char *advise(const struct setting_def *d)
     return xasprintf("write \"%s\" in %.*s", dot + 1, (int)(dot - d->yaml), d->yaml);
 }
 
-char *yaml_etcd_skipped_key(const char *path)
+const struct setting_def *yaml_etcd_flag_in_block(const char *path)
 {
     static const char *const blocks[][2] = {{"client-transport-security.", "client-"},
                                             {"peer-transport-security.", "peer-"}};
+
+    for (size_t i = 0; i < ARRAY_LEN(blocks); i++) {
+        size_t len = strlen(blocks[i][0]);
+        int id =
+            strncasecmp(path, blocks[i][0], len) == 0 ? find_flag(blocks[i][1], path + len) : -1;
+
+        if (id >= 0)
+            return &setting_defs[id];
+    }
+    return NULL;
+}
+
+char *yaml_etcd_skipped_key(const char *path)
+{
+    const struct setting_def *flag = yaml_etcd_flag_in_block(path);
 
     for (size_t i = 0; i < ARRAY_LEN(skipped); i++) {
         if (strcasecmp(skipped[i].path, path) != 0)
@@ -58,15 +73,7 @@ char *yaml_etcd_skipped_key(const char *path)
             return xstrdup("");
         return advise(&setting_defs[settings_find(skipped[i].instead)]);
     }
-    for (size_t i = 0; i < ARRAY_LEN(blocks); i++) {
-        size_t len = strlen(blocks[i][0]);
-        int id =
-            strncasecmp(path, blocks[i][0], len) == 0 ? find_flag(blocks[i][1], path + len) : -1;
-
-        if (id >= 0)
-            return advise(&setting_defs[id]);
-    }
-    return NULL;
+    return flag != NULL ? advise(flag) : NULL;
 }
 
 static void append_trimmed(struct buf *b, const char *text, size_t len)

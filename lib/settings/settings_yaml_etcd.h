@@ -13,6 +13,9 @@
  * and so do we, and the result (free()) says what to write instead, or is empty. */
 char *yaml_etcd_skipped_key(const char *path);
 
+/* The setting that such a path names by its flag inside a security block, or NULL. */
+const struct setting_def *yaml_etcd_flag_in_block(const char *path);
+
 /* The value of a scalar that spans several lines of the file, as one line if its type allows that.
  * Release it with free(). */
 char *yaml_etcd_unfold(const struct setting_def *d, const char *text);

@@ -247,10 +247,8 @@ static char *tls_obstacle(const char *data_dir, const struct settings *s)
         .ssl_cert_dir = getenv("SSL_CERT_DIR"),
     };
 
-    if (closed_tls_relies_on_scraper_check(&etcd) && !settings_is_given(s, METRICS_SAN_SETTING))
-        return xstrdup("at listen-metrics-urls, etcd refuses a certificate that does not name the "
-                       "address that it connects from, and no client URL serves metrics there. "
-                       "Set " METRICS_SAN_SETTING " to true to keep that, or to false");
+    if (closed_tls_checks_scrapers(&etcd) && !settings_is_given(s, METRICS_SAN_SETTING))
+        return xstrdup(METRICS_SAN_QUESTION);
     return closed_tls_obstacle(&etcd);
 }
 

@@ -146,11 +146,34 @@ def test_cas_from_variables_are_not_widened():
         expect("the refusal with the remedy", start(member, own), None)
 
 
+def check_config(member, *flags):
+    result = subprocess.run([*member.args(), *flags, "--check-config"], env={}, text=True, capture_output=True, check=False)
+    return result.returncode, result.stderr
+
+
+@options(not_on_etcd="it only opens its own")
+def test_certificates_of_every_public_ca_are_not_admitted():
+    with etcd() as cluster:
+        member, own = cluster.members[0], Files(cluster.dir, named("own", HERE))
+        member.flags = [flag for flag in own.flags() if not flag.startswith("--trusted")]
+        member.environment, remedy = {"SSL_CERT_FILE": "", "SSL_CERT_DIR": ""}, "name it in trusted-ca-file"
+        member.launch()
+        member.wait_log("ready to serve client requests")
+        status, text = plan(member)
+        expect(f"the remedy in {text}", (status, remedy in text), (1, True))
+        switch(member)
+        status, text = check_config(member)
+        expect(f"the remedy in {text}", (status, remedy in text), (1, True))
+        expect_in(remedy, start(member, own) or "it serves")
+        member.flags = own.flags()
+        expect("the refusal with the remedy", start(member, own), None)
+
+
 @options(not_on_etcd="it only opens its own")
 def test_variables_that_name_the_systems_cas_are_adopted():
     with etcd() as cluster:
         member, own = cluster.members[0], Files(cluster.dir, named("own", HERE))
-        member.flags = [flag for flag in own.flags() if "peer-trusted" not in flag]
+        member.flags = [flag for flag in own.flags() if "peer-trusted" not in flag and "peer-client" not in flag]
         bundle = "/etc/ssl/certs/ca-certificates.crt"
         for file, directory, expected in ("", "", 0), (bundle, "/etc/ssl/certs", 0), ("", "/etc/ssl/certs/", 0), (bundle, cluster.dir, 1):
             member.stop()
@@ -247,12 +270,12 @@ def test_scrapers_that_etcd_refused(case):
         expect("etcd's scrapers", admitted(), [as_etcd, [True] * 4])
         expect_in(f"{setting}: true", plan(member)[1])
         switch(member)
-        if case == "at-more-addresses":
-            expect_in(f"Set {setting} to true", start(member, own) or "it serves")
-            member.flags = [*flags, f"--{setting}"]
-            expect("the refusal with the remedy", start(member, own), None)
-            expect("the scrapers", admitted(), [as_etcd, [True] * 4])
-            member.stop()
+        expect_in(f"Set {setting} to true", check_config(member)[1])
+        expect_in(f"Set {setting} to true", start(member, own) or "it serves")
+        member.flags = [*flags, f"--{setting}"]
+        expect("the refusal with the remedy", start(member, own), None)
+        expect("the scrapers", admitted(), [as_etcd, [True] * 4])
+        member.stop()
         member.flags = flags
         expect("the refusal without the setting", start(member, own), None)
         expect("the scrapers without it", admitted(), [[True] * 4] * 2)

@@ -560,6 +560,60 @@ static char *load_text(struct settings *s, const char *text)
 #define PEER "name: a\npeer-transport-security:\n"
 #define CLIENT "name: a\nclient-transport-security:\n"
 
+#define PEER_TLS "listen-peer-urls: https://127.0.0.1:2380\n" PEER "  cert-file: c\n  key-file: k\n"
+#define CLIENT_TLS                                                                                       \
+    "listen-client-urls: https://127.0.0.1:2379\nadvertise-client-urls: https://127.0.0.1:2379\n" CLIENT \
+    "  cert-file: c\n  key-file: k\n"
+#define CA "  trusted-ca-file: ca\n"
+
+Test(settings_yaml, tls_ports_admit_no_more_than_the_file_says)
+{
+    static const struct {
+        const char *text;
+        const char *refusal; /* NULL: it starts */
+    } rows[] = {
+        {CLIENT_TLS "  client-cert-auth: true\n", "name it in trusted-ca-file"},
+        {PEER_TLS "  client-cert-auth: true\n", "name it in peer-trusted-ca-file"},
+        {PEER_TLS "  client-cert-auth: true\n" CA, NULL},
+        {PEER_TLS "  client-cert-auth: true\n  allowed-cn: a\n", NULL},
+        {CLIENT_TLS "  client-cert-auth: true\n  allowed-hostname: a\n", NULL},
+        {CLIENT "  client-cert-auth: true\n", NULL},
+        {PEER_TLS "  client-cert-auth: true\nproxy: on\n", NULL},
+        {PEER_TLS "  peer-client-cert-auth: true\n", "write \"client-cert-auth\" in peer-"},
+        {PEER_TLS "  peer-client-cert-auth: true\n" CA, NULL},
+        {PEER_TLS "  peer-client-cert-auth: false\n", NULL},
+        {PEER_TLS "  peer-trusted-ca-file: ca\n", "write \"trusted-ca-file\" in peer-"},
+        {PEER_TLS "  peer-ca-file: ca\n", "the peer port would admit more"},
+        {PEER_TLS "  peer-trusted-ca-file: ca\n" CA, NULL},
+        {PEER_TLS "  peer-cert-allowed-cn: [a]\n" CA, "write \"allowed-cn\" in peer-"},
+        {PEER_TLS "  peer-cert-allowed-cn: a\n  allowed-cn: a\n" CA, NULL},
+        {CLIENT_TLS "  crl-file: x\n" CA, "write \"client-crl-file\" at the top level"},
+        {CLIENT_TLS "  crl-file: x\n" CA "client-crl-file: x\n", NULL},
+        {CLIENT_TLS "  crl-file: x\n", NULL},
+        {CLIENT_TLS "  tls-min-version: TLS1.3\n", "the client port would admit more"},
+        {CLIENT_TLS "  tls-min-version: TLS1.2\n", NULL},
+        {CLIENT_TLS "  cipher-suites: [x]\n", "write \"cipher-suites\" at the top level"},
+        {CLIENT_TLS
+         "peer-transport-security:\n  cipher-suites: [x]\n  peer-client-cert-auth: true\n",
+         NULL},
+        {CLIENT_TLS CA "  metrics-client-san-verification: true\n", NULL},
+        {CLIENT_TLS CA
+         "  metrics-client-san-verification: true\nlisten-metrics-urls: https://127.0.0.1:2381\n",
+         "the client port would admit more"},
+        {PEER_TLS "  peer-key-file: k\n", NULL},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct settings s;
+        CLEANUP(freep) char *said = load_text(&s, rows[i].text);
+
+        cr_expect_eq(strncmp(said, "error: ", 7) == 0, rows[i].refusal != NULL, "%s%s",
+                     rows[i].text, said);
+        cr_expect(rows[i].refusal == NULL || strstr(said, rows[i].refusal) != NULL, "%s", said);
+        settings_fini(&s);
+    }
+}
+
 Test(settings_yaml, files_written_for_etcd)
 {
     static const struct {
