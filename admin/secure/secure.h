@@ -46,6 +46,8 @@ int secure_host_check(const struct secure_host *h);
 int secure_host_try_final_file(const struct secure_host *h);
 /* Whether the first step makes this member or standby serve clients at a new address. */
 bool secure_host_gains_listener(const struct secure_host *h);
+/* Whether this host's own settings keep out even the local programs that have no certificate. */
+bool secure_host_requires_certificates(const struct secure_host *h);
 int secure_host_write(const struct secure_host *h, enum secure_state state);
 /* Restarts the units that are older than the file; a member when the cluster can do without it. */
 int secure_host_restart(void);

@@ -17,6 +17,11 @@ static void warn_of_proxy(const struct secure_host *h)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0};
 
+    if (!h->has_block && secure_host_requires_certificates(h))
+        admin_progress("This host requires client certificates, so its local proxy stays off. To "
+                       "admit local programs without one, remove cluster.proxy from %s after "
+                       "--finish, and start " UNIT_PROXY ".",
+                       admin_path(ADMIN_CONFIG));
     url_list_split(bytes_str(admin_setting(&h->settings, "cluster-proxy")), &urls);
     for (size_t i = 0; i < urls.count; i++) {
         CLEANUP(freep) char *host = secure_host_in_url(urls.items[i]);

@@ -24,6 +24,7 @@
 /* A local proxy would let in programs that have no certificate. The remark tells this value from
  * the administrator's. */
 #define NO_PROXY_YET "\"off\" # until conclave secure is finished"
+#define NO_PROXY "\"off\" # without this line, local programs need no certificate"
 
 /* What a secured host derives, or has no use for. */
 static const char *const replaced[] = {
@@ -266,13 +267,29 @@ static int keep_loopback_listeners(const struct secure_host *h, char **text)
     return set_urls(text, "listen-client-urls", &kept);
 }
 
+bool secure_host_requires_certificates(const struct secure_host *h)
+{
+    const struct admin_settings *s = &h->settings;
+
+    /* While the host is being secured, the managed files fill in the settings that are not given. */
+    return ((admin_setting_is_given(s, "client-cert-auth") &&
+             admin_setting_is_on(s, "client-cert-auth")) ||
+            (admin_setting_is_given(s, "trusted-ca-file") &&
+             *admin_setting(s, "trusted-ca-file") != '\0')) &&
+           strstr(admin_setting(s, "listen-client-urls"), "http://") == NULL;
+}
+
 /* The local proxy of a managed host has no certificate to serve with. */
 static int make_proxy_plain(const struct secure_host *h, char **text)
 {
     CLEANUP(url_list_fini) struct url_list urls = {0}, plain = {0};
 
-    if (strstr(*text, NO_PROXY_YET) != NULL)
-        return yaml_edit(text, "cluster.proxy", NULL);
+    if (strstr(*text, NO_PROXY_YET) != NULL) {
+        if (yaml_edit(text, "cluster.proxy", NULL) < 0)
+            return -1;
+        return secure_host_requires_certificates(h) ? yaml_edit(text, "cluster.proxy", NO_PROXY)
+                                                    : 0;
+    }
     if (!admin_setting_is_given(&h->settings, "cluster-proxy"))
         return 0;
     read_urls(h, "cluster-proxy", &urls);

@@ -163,7 +163,8 @@ static int confirm(const struct secure_host *h, const struct etcd_members *membe
                 "and a certificate of this cluster, and trusts its CA");
     list_uncertified(h, members, hosts, &text);
     buf_appendf(&text, "\nOn each host that has a certificate, every program can use the cluster "
-                       "through the local proxy.");
+                       "through the local proxy. On an adopted host that required client "
+                       "certificates, that proxy stays off.");
     if (access(admin_path(ADOPT_RECORD), F_OK) == 0)
         buf_appendf(&text, "\nThere will be no way back to etcd with `conclave adopt --undo`.");
     return admin_confirm(yes, "%.*s", (int)text.len, (const char *)text.data);

@@ -197,7 +197,11 @@ def cluster_finishes(s):
     expect("the members", sorted(secure(s.n2, "--finish --yes")["members"]) == ["n1", "n2", "n3"])
     for host in s.members:
         host.wait("test $(systemctl is-enabled conclave-secure.path) = disabled")
+        if PKI.exists():
+            expect(f"{host.name} admits programs without a certificate", not curl(host, "http://127.0.0.1:2379/version"))
+            host.sh(f"""grep 'proxy: "off"' {CONFIG}; sed -i '/proxy: "off"/d' {CONFIG}; systemctl start conclave-proxy""")
         text = host.sh(f"cat {CONFIG}")
+        expect_in("cors: []", text)
         expect(text, not re.search("securing|encrypt|proxy|-file|peer-urls|advertise|allowed-cn|until conclave", text))
         expect(text, ("listen-client-urls" in text) == (host is s.n2 and not PKI.exists()))
         host.wait(f"conclavectl {s.load.flags} put secured {host.name}")
