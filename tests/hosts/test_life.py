@@ -210,6 +210,9 @@ def certificates_are_required(s):
         curl = f"curl -fsS --cacert tls/ca.pem https://{address}:2379/version"
         s.app.wait(f"{curl} --cert tls/host.pem --key tls/host.key")
         s.app.sh(f"! {curl}")
+    peers = f"curl -fsSk https://{s.n1.address}:2380/members"
+    s.app.wait(f"{peers} --cert tls/peer.pem --key tls/peer.key")
+    s.app.sh(f"! {peers} --cert tls/host.pem --key tls/host.key")
 
 
 def survivor_goes_on_alone(s):
