@@ -29,9 +29,9 @@ struct proof_record {
 struct proof { /* all zero: nothing is known */
     /* What that member has committed up to this index is in this member's history. */
     raft_index through;
-    raft_index first; /* of `checksums` */
-    struct buf
-        checksums;      /* of own committed entries after `through`, where that member's may end */
+    /* Of own committed entries from `first` on, at one of which that member's may end. */
+    struct buf checksums;
+    raft_index first;
     raft_index claimed; /* its commit index */
     bool is_current;    /* A claim was proven, and the contact has been unbroken since. */
     /* The other direction: the own commit index when the contact began, and that member's `through`. */
