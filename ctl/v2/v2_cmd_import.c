@@ -111,11 +111,10 @@ static bool has_directory(const struct walk *w, bool expires)
     CLEANUP(freep) char *path = v2_keys_path(key);
     CLEANUP(v2_keys_answer_fini) struct v2_keys_answer answer = {0};
     CLEANUP(v2_error_fini) struct v2_error error = {0};
+    struct v2_request request = {.method = "GET", .path = path, .query = BYTES_LIT("quorum=true")};
 
     v2_client_set_deadline(w->client, w->ctl->command_ns);
-    if (v2_keys_ask(w->client, &(struct v2_request){.method = "GET", .path = path}, &answer,
-                    &error) != 0 ||
-        !v2_keys_is_dir(&answer))
+    if (v2_keys_ask(w->client, &request, &answer, &error) != 0 || !v2_keys_is_dir(&answer))
         return false; /* The creation reports what is wrong. */
     if (expires && json_object_get(answer.node, "ttl") == NULL)
         v2_fail("the directory %s has a TTL in the snapshot, but exists without one; give it a "

@@ -4,6 +4,7 @@ import datetime
 import json
 import os
 import pathlib
+import signal
 import subprocess
 
 from tests.cluster.shared.v2 import Keys
@@ -27,11 +28,11 @@ def snapshot(children: dict) -> str:
     return json.dumps({"Root": node(children), "CurrentIndex": 99, "CurrentVersion": 2})
 
 
-def run_import(member: Member, text: str, *flags: str) -> subprocess.CompletedProcess[str]:
+def run_import(member: Member, text: str, *flags: str, general: tuple = ()) -> subprocess.CompletedProcess[str]:
     pathlib.Path(member.dir, "old.snap").write_text(text, encoding="utf-8")
     program = os.path.abspath(os.path.join(os.path.dirname(member.cluster.target.program), "conclavectl"))
     return subprocess.run([program, "--endpoints", member.client_url, "--timeout", "30s", "--total-timeout", "30s",
-                           "import", "--snap", "old.snap", *flags], env={"ETCDCTL_API": "2"}, cwd=member.dir,
+                           *general, "import", "--snap", "old.snap", *flags], env={"ETCDCTL_API": "2"}, cwd=member.dir,
                           capture_output=True, text=True, timeout=120, check=False)
 
 
@@ -83,3 +84,19 @@ def test_v2_import(target):
                 raise Failure(f"{key} has a TTL of {ttl} s, not {wanted} s")
         cluster.stop()
     return "25 keys"
+
+
+@options(not_on_etcd="it is about conclavectl")
+def test_v2_import_trusts_no_local_read(target):
+    """A member that gets no entries still has a directory that the others have deleted."""
+    with Cluster(target, 3).start() as cluster:
+        leader = cluster.wait_leader()
+        member = next(m for m in cluster.members if m is not leader)
+        Keys(member).do("PUT", "/empty", {"dir": "true"})
+        member.signal("raftd", signal.SIGSTOP)
+        try:
+            expect("the deletion", Keys(leader).do("DELETE", "/empty?dir=true")[0], 200)
+            r = run_import(member, snapshot({"empty": node({})}), general=("--no-sync", "--total-timeout", "1s"))
+        finally:
+            member.signal("raftd", signal.SIGCONT)
+        expect(f"the import does not succeed without the directory: {r.stdout}", r.returncode, 1)
