@@ -94,7 +94,7 @@ static bool is_from_own_proxy(const struct http_req *req)
 
 bool rebinding_is_suspected(const struct server_request *r)
 {
-    if (!is_from_plain_page(r->http) ||
+    if (http_req_tag(r->http) == SERVER_PORT_METRICS || !is_from_plain_page(r->http) ||
         http_cors_names(r->server->conf->cors, http_req_header(r->http, "origin")))
         return false;
     if (is_from_own_proxy(r->http))

@@ -13,7 +13,7 @@
 /* Whether Host is an IP address, localhost, or a name in the server's settings or certificate. */
 bool rebinding_host_is_known(const struct server_request *r);
 /* Whether a browser has sent the request without TLS to an unknown name, for a page that cors does
- * not list. Other clients may use any name. */
+ * not list. Other clients may use any name, and so may all at the metrics port, which serves no keys. */
 bool rebinding_is_suspected(const struct server_request *r);
 
 #define REBINDING_TEXT                                                                             \

@@ -122,12 +122,13 @@ def check_odd_paths(page):
 
 @options(not_on_etcd="etcd has no console")
 def test_console_guards(target):
-    metrics = f"127.0.0.1:{free_port()}"
+    metrics, proxy_metrics = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
     flags = ["--enable-grpc-gateway=false", "--host-whitelist=*,listed.example", "--console-label=a \"b\" <c>"]
     with Cluster(target, 1, flags) as cluster, Cluster(target, 0, flags) as proxies:
         member = give_socket(set_flags(cluster.members[0], "--cors=none", f"--listen-metrics-urls=http://{metrics}"))
         cluster.start()
-        proxy = start_proxy(proxies, member, "--advertise-client-urls=http://advertised.example:1")
+        proxy = start_proxy(proxies, member, "--advertise-client-urls=http://advertised.example:1",
+                            f"--listen-metrics-urls=http://{proxy_metrics}")
         wait_connected(proxy)
         for node, kind in ((member, "member"), (proxy, "proxy")):
             page = Page(node.address)
@@ -150,6 +151,9 @@ def test_console_guards(target):
         for path in ("/console/", "/console/config", "/console/v2/keys/"):
             expect(f"{path} at the metrics port", Page(metrics).get(path).status, 404)
             expect(f"{path} at the admin socket", curl(member, path)[0], 404)
+        for address in (metrics, proxy_metrics):
+            expect(f"any name at the metrics port {address}",
+                   Page(address).get("/health", headers={"Host": "other.example", "Accept-Language": "en"}).status, 200)
         proxies.stop()
         cluster.stop()
     return "files, headers, origins, hosts and paths"
