@@ -18,7 +18,8 @@ const HINTS = {
 const CONTENTS = {
   v3: 'The file has the keys that you may read, and their exact values, at one revision.',
   v2: 'The file has what the v2 API lists, in one request. Keys that start with _ are left out, and ' +
-    'bytes that are not UTF-8 are replaced. For a complete copy, take a snapshot.',
+    'bytes that are not UTF-8 are replaced. JSON includes empty directories, but CSV does not. ' +
+    'For a complete copy, take a snapshot.',
 };
 
 /** @param {import('./store.js').Store} store @param {Uint8Array} prefix */
@@ -33,7 +34,7 @@ export function exportKeys(store, prefix) {
     run: (signal) => restartIfCompacted(async () => {
       const extension = format.value;
       const {head, row, tail, type} = WRITERS[extension];
-      const listing = await store.list(prefix, 'scan', signal);
+      const listing = await store.list(prefix, 'export', signal);
       // The browser can move blobs to disk, unlike strings.
       const parts = [new Blob([head({api: store.api, revision: listing.revision, prefix, directories: listing.emptyDirectories})])];
       let done = 0;

@@ -8,7 +8,7 @@
  * @property {bigint} mod
  * @property {bigint} [version] v3 only
  * @property {string} [lease] v3 only
- * @property {number} [ttl] v2 only: seconds left; in a listing to scan, until the key or a directory above it expires
+ * @property {number} [ttl] v2 only: seconds left; in a listing to export, until the key or a directory above it expires
  * @property {boolean} [isDirectory] v2 only
  */
 
@@ -45,7 +45,7 @@
  * @property {import('./times.js').Moment} [at] `list` shows this earlier revision
  * @property {number} batchSize the most keys for `readAll` and `writeAll`
  * @property {() => Promise<import('./access.js').Access>} access
- * @property {(prefix: Uint8Array, purpose: 'browse' | 'scan' | 'delete', signal: AbortSignal) => Promise<Listing>} list
+ * @property {(prefix: Uint8Array, purpose: 'browse' | 'scan' | 'export' | 'delete', signal: AbortSignal) => Promise<Listing>} list
  * @property {(key: Uint8Array, signal?: AbortSignal) => Promise<{entry: Entry | null, revision: bigint}>} read
  * @property {(keys: Uint8Array[], signal: AbortSignal) => Promise<(Entry | null)[]>} readAll
  * @property {(writes: Write[], expiry: Expiry) => Promise<boolean>} writeAll all or none; only v3 can delete

@@ -88,7 +88,7 @@ export const v2 = {
     /** @param {Uint8Array} key @param {boolean} recursive */
     const get = (key, recursive) => request('GET', key, {quorum: 'true', sorted: 'true', recursive: String(recursive)}, [KEY_NOT_FOUND], signal);
     const {node, index} = await get(prefix, purpose !== 'browse');
-    const nodes = node ? flatten(node, purpose === 'scan' ? await ttlAbove(prefix, signal) : Infinity) : [];
+    const nodes = node ? flatten(node, purpose === 'export' ? await ttlAbove(prefix, signal) : Infinity) : [];
     const entries = nodes.filter(({dir}) => !dir).map(entryOf);
     return {
       revision: index,
