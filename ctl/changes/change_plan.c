@@ -234,9 +234,16 @@ static void on_result(void *user, struct bytes key, enum guarded_result result)
 static char *write_spool(struct change_plan *p, struct change_spool *spool,
                          const struct key_range *watched, int64_t revision)
 {
-    struct guarded_writer *w = guarded_writer_new(
-        p->c, &(struct guarded_writer_args){
-                  .range = watched, .revision = revision, .on_result = on_result, .user = p});
+    const char *gap_advice =
+        p->puts_path != NULL
+            ? "import the saved values"
+            : "run the revert again without --unchanged-since, --overwrite and --delete-newer";
+    struct guarded_writer *w =
+        guarded_writer_new(p->c, &(struct guarded_writer_args){.range = watched,
+                                                               .revision = revision,
+                                                               .gap_advice = gap_advice,
+                                                               .on_result = on_result,
+                                                               .user = p});
     CLEANUP(freep) char *refusal = NULL;
     struct guarded_change change;
     char *error;

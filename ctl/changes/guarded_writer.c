@@ -113,9 +113,8 @@ static void on_compacted(void *user, int64_t compact_revision)
         fprintf(stderr,
                 "The history before revision %" PRId64 " has been compacted, and no longer shows "
                 "whether another client has deleted keys meanwhile. The keys that remain to be "
-                "created therefore count as conflicts. To create them all the same, import the "
-                "saved values, or run the revert again without --unchanged-since.\n",
-                compact_revision);
+                "created therefore count as conflicts. To create them all the same, %s.\n",
+                compact_revision, w->args.gap_advice);
     w->has_gap = true;
 }
 

@@ -33,6 +33,7 @@ struct guarded_writer_args {
      */
     const struct key_range *range;
     int64_t revision;
+    const char *gap_advice; /* how the user can create those keys; completes a sentence */
     void (*on_result)(void *user, struct bytes key, enum guarded_result result);
     void *user;
 };

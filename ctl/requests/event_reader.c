@@ -7,9 +7,10 @@
  * - Older etcd accepts it, and cancels it in the next round of its loop that serves past events. If
  *   no event arrives between two such rounds, the watch has caught up.
  *
- * etcd's grpc-proxy accepts a probe too, but it keeps no order among watches, and skips events when
- * it merges a watch that is catching up with another client's. The reader therefore refuses it. It
- * is recognized by refusing a watch of an empty range without giving a revision.
+ * etcd's grpc-proxy keeps no order among watches, and skips events when it merges a watch that is
+ * catching up with another client's. The reader therefore refuses it. The proxy is recognized by
+ * refusing a watch without giving a revision. A newer proxy refuses the probe in that way. An older
+ * one accepts the probe, so the reader then also sends a watch of an empty range.
  *
  * Probes also show that the member is alive while it searches a long history.
  */
@@ -230,16 +231,17 @@ static void on_message(void *user, struct bytes message)
     struct stream *s = &r->stream;
     const struct response m = decode(message);
 
-    if (s->state == PROBING && m.created) {
-        s->trusts_progress = m.canceled;
-        s->is_probing = false;
-        (s->trusts_progress ? send_watch : send_empty_watch)(r);
-    } else if (s->state == IDENTIFYING && m.created && m.revision == 0) {
+    if ((s->state == PROBING || s->state == IDENTIFYING) && m.created && m.canceled &&
+        m.revision == 0) {
         close_stream(
             r,
             BYTES_LIT(
                 "the endpoint is etcd's grpc-proxy, whose watches can skip events; connect to a member"),
             false);
+    } else if (s->state == PROBING && m.created) {
+        s->trusts_progress = m.canceled;
+        s->is_probing = false;
+        (s->trusts_progress ? send_watch : send_empty_watch)(r);
     } else if (s->state == IDENTIFYING && m.created) {
         send_watch(r);
     } else if (s->state == CREATING && m.created && !m.canceled) {

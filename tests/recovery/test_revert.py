@@ -228,6 +228,15 @@ def compactions(cluster, client):
     Ctl(cluster.members, *printed_import(run), "--yes").end()
     expect("the saved values have outlived their history", contents(client, "/c/"), values)
 
+    Ctl(cluster.members, "snapshot", "save", backup := pathlib.Path(cluster.dir, "gap.db")).end()
+    deletion = delete(client, b"/c/", prefix=True)
+    fill(client, numbered(b"/other/", 2), per_txn=1)
+    compact(client)
+    err = revert(cluster.members, "/c/", "--from", backup, "--unchanged-since", deletion, "--yes").end(77).err
+    expect(f"a file's values are not saved: {err}", "again without --unchanged-since" in err and "saved values" not in err)
+    revert(cluster.members, "/c/", "--from", backup, "--yes").end()
+    expect("the keys after the second run", contents(client, "/c/"), values)
+
     before = delete(client, b"/c/", prefix=True) - 1
     with Relay(cluster.members[0]) as relay:
         relay.hooks["Txn"] = lambda forward, _: (forward(), client.put("/other"), compact(client))[0]
@@ -318,6 +327,22 @@ def test_etcds_proxy_is_refused():
             finally:
                 process.terminate()
         expect("the keys", contents(client, "/x/"), {})
+
+
+def test_a_newer_proxy_of_etcd_is_refused():
+    """The proxies of current releases refuse a negative revision by themselves, with an empty header."""
+    def watch(requests, _):
+        for _ in requests:
+            yield msg((1, b""), (3, 1), (4, 1))
+
+    with Cluster(1, QUICK, target=target("conclave")) as cluster, Relay(cluster.start().members[0]) as relay:
+        relayed = relay.service
+        relay.service = lambda details: (grpc.stream_stream_rpc_method_handler(watch) if details.method.endswith("/Watch")
+                                         else relayed(details))
+        with cluster.client() as client:
+            client.put("/x/a")
+        err = Ctl([relay], "history", "/x/a").end(1).err
+        expect(f"the cause: {err}", "etcd's grpc-proxy" in err)
 
 
 def source_is_compacted(cluster, client, kind):
