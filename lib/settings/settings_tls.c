@@ -192,13 +192,18 @@ static bool would_restrict(const struct settings *s, const struct side *side,
             (strcmp(name, "cipher-suites") == 0 && !given(s, name)));
 }
 
-static bool chooses_cas(char *const *env)
+static bool has_variable(char *const *env, const char *prefix)
 {
     for (; env != NULL && *env != NULL; env++)
-        if ((starts_with(*env, "SSL_CERT_FILE=") || starts_with(*env, "SSL_CERT_DIR=")) &&
-            strchr(*env, '=')[1] != '\0')
+        if (starts_with(*env, prefix) && (*env)[strlen(prefix)] != '\0')
             return true;
     return false;
+}
+
+/* Each variable replaces only its own source, and both of the system's have the public CAs. */
+static bool chooses_cas(char *const *env)
+{
+    return has_variable(env, "SSL_CERT_FILE=") && has_variable(env, "SSL_CERT_DIR=");
 }
 
 static int check_ports(const struct settings *s, const struct side *side, char *const *env,

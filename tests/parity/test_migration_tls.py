@@ -1,6 +1,7 @@
 """A migration admits no certificate and no token that etcd refused."""
 
 import contextlib
+import os
 import pathlib
 import re
 import socket
@@ -165,6 +166,9 @@ def test_certificates_of_every_public_ca_are_not_admitted():
         status, text = check_config(member)
         expect(f"the remedy in {text}", (status, remedy in text), (1, True))
         expect_in(remedy, start(member, own) or "it serves")
+        for variable, value in ("SSL_CERT_FILE", own.ca), ("SSL_CERT_DIR", cluster.dir):
+            member.environment = {"SSL_CERT_FILE": "", "SSL_CERT_DIR": "", variable: value}
+            expect_in(remedy, start(member, own) or f"it serves with only {variable}")
         member.flags = own.flags()
         expect("the refusal with the remedy", start(member, own), None)
 
@@ -199,7 +203,7 @@ def test_cas_from_a_directory_are_not_widened():
         write(hashed(case.trusted_pem()), case.trusted_pem())
         write(directory / "other.pem", skipped[0])  # Neither of them trusts a file of this name.
         member.flags = [flag for flag in own.flags() if "trusted" not in flag]
-        member.environment = {"SSL_CERT_FILE": "", "SSL_CERT_DIR": f"{cluster.dir}/none:{directory}"}
+        member.environment = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": f"{cluster.dir}/none:{directory}"}
         for content in skipped:
             member.stop()
             write(path, content)
