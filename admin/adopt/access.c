@@ -49,6 +49,23 @@ bool path_is_hidden(const char *path)
     return false;
 }
 
+const char *supplementary_group(const char *unit, const char *user, gid_t gid)
+{
+    CLEANUP(freep) char *of_unit = admin_unit_property(unit, "SupplementaryGroups");
+    const struct group *group = getgrgid(gid);
+    char *rest = of_unit;
+
+    if (group == NULL)
+        return NULL;
+    for (char **member = group->gr_mem; *member != NULL; member++)
+        if (strcmp(*member, user) == 0)
+            return group->gr_name;
+    for (const char *name; (name = strsep(&rest, " ")) != NULL;)
+        if (strcmp(name, group->gr_name) == 0)
+            return group->gr_name;
+    return NULL;
+}
+
 bool service_can_access(const char *path, int mode, const gid_t *group)
 {
     int status = -1;

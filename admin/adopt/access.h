@@ -1,4 +1,4 @@
-/* Which of etcd's paths conclave.service can use. */
+/* Which paths conclave.service can use. */
 #ifndef CONCLAVE_ADMIN_ADOPT_ACCESS_H
 #define CONCLAVE_ADMIN_ADOPT_ACCESS_H
 
@@ -11,6 +11,8 @@ bool path_is_within(const char *path, const char *dir);
 char *path_existing_part(const char *path);
 /* Whether the unit's sandbox hides it, or it ends with etcd's process. */
 bool path_is_hidden(const char *path);
+/* The group's name if `unit`, which runs as `user`, has it as a supplementary group, or else NULL. */
+const char *supplementary_group(const char *unit, const char *user, gid_t gid);
 /* access(2) as the user conclave, with `group` as a supplementary group unless that is NULL. */
 bool service_can_access(const char *path, int mode, const gid_t *group);
 

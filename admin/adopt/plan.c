@@ -1,7 +1,6 @@
 #include "admin/adopt/plan.h"
 
 #include <errno.h>
-#include <grp.h>
 #include <inttypes.h>
 #include <pwd.h>
 #include <stdio.h>
@@ -281,20 +280,11 @@ static int check_not_undone_alone(const struct adoption *a)
 /* A group such as ssl-cert, through which etcd's user reads a key that something else renews. */
 static const char *shared_group(const struct planner *p, gid_t gid)
 {
-    CLEANUP(freep) char *of_unit = admin_unit_property(p->unit.name, "SupplementaryGroups");
     const struct passwd *user = getpwnam(p->unit.user);
-    const struct group *group = getgrgid(gid);
-    char *rest = of_unit;
 
-    if (group == NULL || gid == 0 || (user != NULL && user->pw_gid == gid))
+    if (gid == 0 || (user != NULL && user->pw_gid == gid))
         return NULL;
-    for (char **member = group->gr_mem; *member != NULL; member++)
-        if (strcmp(*member, p->unit.user) == 0)
-            return group->gr_name;
-    for (const char *name; (name = strsep(&rest, " ")) != NULL;)
-        if (strcmp(name, group->gr_name) == 0)
-            return group->gr_name;
-    return NULL;
+    return supplementary_group(p->unit.name, p->unit.user, gid);
 }
 
 static void add_service_line(struct planner *p, const char *key, const char *value)

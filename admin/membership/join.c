@@ -10,6 +10,9 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "admin/adopt/access.h"
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
@@ -25,6 +28,7 @@
 #include "lib/trust/way_back.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/fs/tree.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* A token whose members do not respond at all is usually wrong, so that wait is short by default. */
@@ -107,16 +111,49 @@ static int read_flags(struct join *j, const struct ctl_args *args)
     return 0;
 }
 
+/* This command reads the file as root, and outside the unit's sandbox. */
+static int check_key_file(const char *path)
+{
+    struct stat st;
+    bool has_group;
+
+    if (*path != '/')
+        return admin_fail("the JWT key file %s needs an absolute path", path);
+    if (path_is_hidden(path))
+        return admin_fail(UNIT_MEMBER " cannot see the directory of the JWT key file %s. Keep the "
+                                      "file in /etc/conclave instead",
+                          path);
+    has_group =
+        stat(path, &st) == 0 && supplementary_group(UNIT_MEMBER, "conclave", st.st_gid) != NULL;
+    if (!service_can_access(path, R_OK, has_group ? &st.st_gid : NULL))
+        return admin_fail(
+            "the member runs as the user conclave, who cannot read the JWT key file %s", path);
+    return 0;
+}
+
 /* The member would fail only at its start, when the replaced host is gone. */
 static int check_auth_token(const struct join *j)
 {
-    CLEANUP(freep) char *why = NULL;
+    CLEANUP(freep) char *why = NULL, *setting = NULL;
     struct auth_jwt *jwt = NULL;
+    char *rest;
 
-    if (trust_role_serves(j->token.role) &&
-        auth_token_parse(managed_auth_token(&j->m), &jwt, &why) < 0)
+    if (!trust_role_serves(j->token.role))
+        return 0;
+    rest = setting = xstrdup(managed_auth_token(&j->m));
+    if (auth_token_parse(setting, &jwt, &why) < 0)
         return admin_fail("%s", why);
+    if (jwt == NULL)
+        return 0;
     auth_jwt_unref(jwt);
+    for (const char *option; (option = strsep(&rest, ",")) != NULL;) {
+        const char *path = starts_with(option, "pub-key=") || starts_with(option, "priv-key=")
+                               ? strchr(option, '=') + 1
+                               : "";
+
+        if (*path != '\0' && check_key_file(path) < 0)
+            return -1;
+    }
     return 0;
 }
 
@@ -327,13 +364,16 @@ static int confirm(const struct join *j, bool yes)
 
 /* ---- the certificate ---- */
 
+/* Returns 1, and reports nothing, if they refuse with the code `expected`. TRUST_OK expects none. */
 static int ask_token_members(const struct join *j, const char *dir,
-                             const struct trust_enroll_args *args)
+                             const struct trust_enroll_args *args, enum trust_code expected)
 {
     struct cluster_wait w = cluster_wait_begin(j->contact_ms);
     struct trust_error e;
 
     while (trust_enroll(dir, args, &e) < 0) {
+        if (e.code == expected)
+            return 1;
         /* Only the directory of an abandoned attempt can be of a third cluster. */
         if (e.code == TRUST_FOREIGN && strcmp(dir, j->m.trust_dir) != 0 &&
             trust_forget(dir, &e) == 0)
@@ -344,23 +384,47 @@ static int ask_token_members(const struct join *j, const char *dir,
     return 0;
 }
 
-/* Enrolling removes the replaced host, so this comes first. Members of release 0.3.0 show their settings
- * only to an enrolled host. They enroll this one beside the replaced one, unless it has the same name or
- * address. */
-static int check_terms(const struct join *j, const char *dir, struct trust_enroll_args args)
+/* Members of release 0.3.0 show their settings only to an enrolled host. They enroll this one beside the
+ * replaced one, unless it has the same name or address. They cannot check `replace` without acting on it,
+ * and undoing the enrollment would not give the token its use back. */
+static int replace_at_earlier_release(const struct join *j, const char *dir,
+                                      const struct trust_enroll_args *args)
 {
+    struct trust_enroll_args beside = *args;
     struct trust_terms terms = {0};
-    struct trust_error ignored;
+    int r = 1;
 
-    args.terms = &terms;
-    if (ask_token_members(j, dir, &args) < 0)
+    beside.replace = NULL;
+    if (!j->is_accepted && strcmp(args->replace, args->name) != 0 &&
+        (r = ask_token_members(j, dir, &beside, TRUST_CONFLICT)) < 0)
         return -1;
-    args.terms = NULL;
-    args.replace = NULL;
-    if (!terms.is_known && (j->is_accepted || (strcmp(j->replace, args.name) != 0 &&
-                                               trust_enroll(dir, &args, &ignored) == 0)))
+    if (j->is_accepted || r == 0)
         terms = shared_settings_read_terms(dir);
-    return shared_settings_check_terms(&j->m, &terms);
+    if (shared_settings_check_terms(&j->m, &terms) == 0 &&
+        ask_token_members(j, dir, args, TRUST_OK) == 0)
+        return 0;
+    if (r != 0)
+        return -1;
+    return admin_fail(
+        "members of release 0.3.0 had to enroll this host first, so %s stays enrolled, and counts as one use of the token. To continue, remove the cause and repeat this command with the same token. To give up, or before you use a token for another role, run `conclave remove %s` on a member",
+        args->name, args->name);
+}
+
+/* Enrolling removes the replaced host, so the checks come first. */
+static int check_and_replace(const struct join *j, const char *dir,
+                             const struct trust_enroll_args *args)
+{
+    struct trust_enroll_args question = *args;
+    struct trust_terms terms = {0};
+
+    question.terms = &terms;
+    if (ask_token_members(j, dir, &question, TRUST_OK) < 0)
+        return -1;
+    if (!terms.is_known)
+        return replace_at_earlier_release(j, dir, args);
+    return shared_settings_check_terms(&j->m, &terms) < 0
+               ? -1
+               : ask_token_members(j, dir, args, TRUST_OK);
 }
 
 static int enroll(const struct join *j, const char *dir)
@@ -376,10 +440,9 @@ static int enroll(const struct join *j, const char *dir)
 
     admin_progress("Verifying the cluster, and requesting a certificate for %s%s%s.", enroll.name,
                    enroll.address != NULL ? " at " : "", j->m.self.address);
-    if (enroll.replace != NULL && trust_role_serves(j->token.role) &&
-        check_terms(j, dir, enroll) < 0)
-        return -1;
-    return ask_token_members(j, dir, &enroll);
+    if (enroll.replace != NULL && trust_role_serves(j->token.role))
+        return check_and_replace(j, dir, &enroll);
+    return ask_token_members(j, dir, &enroll, TRUST_OK);
 }
 
 /* Only data that the user was asked about moves. Any other is that of a learner which an
@@ -465,7 +528,7 @@ static int reset_idle_proxy(const struct join *j)
     return reset_pins(&j->m);
 }
 
-/* A failure that check_terms could not foresee comes after the removal of the replaced host.
+/* A failure that check_and_replace could not foresee comes after the removal of the replaced host.
  * A host that replaces itself and keeps its key is removed only later, by add_learner. */
 static int take_settings(const struct join *j, bool had_config)
 {

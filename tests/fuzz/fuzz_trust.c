@@ -40,7 +40,9 @@ bool __wrap_request_send(const struct request_args *args, struct reply *ret)
         *ret = (struct reply){.contact.reach = REACH_REFUSES, .tls.defect = TLS_DEFECT_UNKNOWN_CA};
         return false;
     }
-    ret->text = json_dumps(body, JSON_COMPACT | JSON_ENCODE_ANY);
+    ret->text = strcmp(args->path, "/metrics") == 0
+                    ? xstrdup(field_text(documents, "metrics"))
+                    : json_dumps(body, JSON_COMPACT | JSON_ENCODE_ANY);
     return ret->status == 200;
 }
 
@@ -250,6 +252,8 @@ static void seed(struct fuzz_corpus *c)
     static const char *const seeds[] = {
         "ca n\nin authority=$ca\nin id=t",
         "join n\nin id=t\nin secret=secret\nin name=n\nin role=member\nin address=n.invalid",
+        ("terms n\nin id=t\nin secret=secret\nin name=n\nin role=member\nin address=n.invalid\n"
+         "metrics=_setting_info{name=\"auth-token\",value=\"jwt\"}"),
         "refresh a\nin certificate=$cert\nin machine=m\nregistry reports $a seen=1",
         "refresh b\nin renew=true\nin proxy_key=$nkey\nregistry settings lifetime value=60",
         "overview a\nregistry hosts $b dismissals=1\nregistry hosts $b created=1",

@@ -1,13 +1,23 @@
 """What `conclave join` says when it cannot continue. No unit starts here."""
 
+import os
 import shutil
 import socket
+import subprocess
 from pathlib import Path
 
 from tests.lib import expect, expect_in, options, released_build
-from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, until
+from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, until
 from tests.trust.scenes import expect_refusal, prepare, take_over
 from tests.trust.stand_ins import serves
+from tests.trust.test_commands import member_responds, view_of_all
+
+SERVICE_USER_SOURCE = """
+    #include <pwd.h>
+    struct passwd *getpwnam(const char *name) {
+        static struct passwd user = {.pw_name = "conclave", .pw_uid = 65534, .pw_gid = 65534};
+        return &user;
+    }"""
 
 
 @needs_driver
@@ -69,14 +79,19 @@ def test_standby_that_the_other_side_promoted_is_told_the_way_back() -> None:
         expect_in("id", insist(lambda: n4.ask("add")))
 
 
-def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
-    """The command ends where it would start the first unit."""
-    n1, new, e.auth_token = e.first, Host(e, name), "jwt"
+def newcomer(e: Estate, name: str) -> Host:
+    """Its join ends where it would start the first unit."""
+    new = Host(e, name)
     new.prefix = Estate.CURRENT
-    old.stop()
     (new.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
     (new.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
     (new.root / "systemctl").chmod(0o755)
+    return new
+
+
+def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
+    n1, new, e.auth_token = e.first, newcomer(e, name), "jwt"
+    old.stop()
     command = f"join {e.token(uses=1)} --name={name} --address={new.address} --replace={old.name} --yes".split()
     flag = f"--auth-token=jwt,sign-method=ES256,priv-key={new.root}/jwt.key"
     with serves(n1, {"/metrics": e.metrics()}):
@@ -99,6 +114,61 @@ def test_jwt_keys_are_checked_before_the_replacement() -> None:
 def test_jwt_keys_are_checked_first_beside_the_earlier_release() -> None:
     with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
         replace_with_jwt_keys(e, e.three()[1], "new")
+
+
+@needs_driver
+def test_jwt_keys_must_be_readable_for_the_member() -> None:
+    with Estate() as e:
+        (n1, n2, _), new = e.three(), newcomer(e, "new")
+        n2.stop()
+        command = f"join {e.token()} --name=new --address={new.address} --replace=n2 --yes".split()
+        key, hidden = new.root / "jwt.key", new.root / "root/jwt.pub"
+        shutil.copy(n2.files[2], key)
+        hidden.parent.mkdir()
+        hidden.write_text(new_public_key())
+        (new.root / "link").symlink_to(hidden)
+
+        def expect_stop(keys: str, reason: str) -> None:
+            expect_in(reason, new.conclave(*command, f"--auth-token=jwt,sign-method=ES256,{keys}", status=1))
+
+        expect_stop("priv-key=jwt.key", "needs an absolute path")
+        expect_stop(f"priv-key={key},pub-key={hidden}", "cannot see the directory")
+        expect_stop(f"pub-key={new.root}/link", "cannot see the directory")
+        if os.geteuid() == 0:  # Otherwise the command takes its own user for the member's.
+            subprocess.run(["cc", "-shared", "-fPIC", "-o", new.root / "user.so", "-xc", "-"], check=True, text=True,
+                           input=SERVICE_USER_SOURCE)
+            new.environment["LD_PRELOAD"] += f" {new.root}/user.so"
+            for path, mode in ((e.dir, 0o755), (new.root, 0o755), (key, 0o640)):
+                path.chmod(mode)
+            expect_stop(f"priv-key={key}", "the user conclave, who cannot read")
+        expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+        (new.root / "systemctl").write_text(
+            '#!/bin/sh\ncase "$*" in *SupplementaryGroups*) echo root;; *) echo active; esac\n[ "$1" != enable ]\n')
+        expect_stop(f"priv-key={key}", "systemctl enable")
+
+
+@options(needs=[*NEEDS, "released:0.3.0"])
+def test_refused_replacement_beside_the_earlier_release_says_what_remains() -> None:
+    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
+        (n1, n2, _), new = e.three(), newcomer(e, "new")
+        n2.stop()
+
+        def join(token: str, flags: str) -> str:
+            return new.conclave("join", token, "--name=new", f"--address={new.address}", "--yes", *flags.split(), status=1)
+
+        def expect_enrolled(said: str, reason: str) -> None:
+            for phrase in (reason, "new stays enrolled", "run `conclave remove new` on a member"):
+                expect_in(phrase, said)
+            expect("whether n2 is revoked, and the members", (n2.key_id() in n1.revoked(), len(e.raft)), (False, 3))
+
+        expect_enrolled(join(e.token("standby"), "--standby --replace=n2"), "cannot replace n2")
+        prepare(n1)
+        with member_responds(n1, {"/conclave/view": view_of_all(e)}):
+            n1.conclave("remove", "new", "--yes")
+        token = e.token(uses=1)
+        expect_enrolled(join(token, "--replace=n22"), "no host named n22")
+        expect_in("systemctl enable", join(token, "--replace=n2"))
+        expect_in(n2.key_id(), n1.revoked())
 
 
 @needs_driver

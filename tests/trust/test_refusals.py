@@ -40,10 +40,19 @@ def test_bad_tokens_admit_nobody():
         brief = e.first.ask("token-create", role="member", ttl_s=1)
         until("the token has expired", lambda: time.time() > brief["expires"] + 0.1)
         refuses("denied", "has expired", lambda: x.enroll(brief["token"]))
+        asker, (token_id, secret) = Host(e, "asker"), token.split("_")[5:7]
+
+        def terms(**fields):
+            request = {"id": token_id, "secret": secret, "role": "member", "name": "asker", "address": asker.address}
+            return insist(lambda: asker.call(e.first, "terms", **request | fields))
+
+        expect("the client port in the terms", terms()["client_port"], e.client_port)
+        for fields in ({"secret": "0" * 32}, {"id": "0" * 8}, {"id": "", "secret": ""}):
+            refuses("denied", "does not know", lambda fields=fields: terms(**fields))
         e.first.conclave("token", "revoke", token)
         refuses("denied", "was revoked", lambda: x.enroll(token))
+        refuses("denied", "was revoked", terms)
         expect("hosts", [h["name"] for h in e.first.ask("overview")["hosts"]], ["n1"])
-        secret = token.split("_")[6]
         expect("a secret is stored", secret in e.first.read("authority/registry.json"), False)
         e.first.expect_not_logged(secret)
         x.enroll("\ufeff" + e.token() + "\r\n")
