@@ -68,9 +68,10 @@ static int open_engine(struct build *b, const char *path, struct engine_leveldb 
     return e;
 }
 
-/* JWTs from after the backup name auth revisions that the restored cluster must never reach, or it
- * would accept them (stored/auth/tokens.md). Clusters that are restored from one backup skip
- * different numbers of revisions. JSON still represents the sum of thousands of restores exactly. */
+/* A JWT without password_id from after the backup names an auth revision that the restored cluster
+ * must never reach, or it would accept the token (stored/auth/tokens.md). All members must skip the
+ * same number, so it follows from the cluster ID: two restores of one backup with the same ID use the
+ * same revisions. JSON still represents the sum of thousands of restores exactly. */
 static uint64_t auth_revisions_to_skip(const struct member_build_args *a)
 {
     return a->is_restore ? (1 + a->who.cluster_id % 65536) << 24 : 0;
