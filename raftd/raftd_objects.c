@@ -312,6 +312,7 @@ static void make_requests(struct raftd *r)
         .stored = r->stored,
         .membership = r->membership,
         .hashes = r->hashes,
+        .feed = r->feed,
     });
     r->moves = moves_new(&(struct moves_args){
         .self = &r->self,

@@ -27,7 +27,7 @@ struct token_gate {
     struct list holders;
 };
 
-void token_gate_refresh(struct token_gate *g)
+static void refresh(struct token_gate *g)
 {
     if (backend_call_active(&g->refresh) || loop_timer_active(g->retry))
         return;
@@ -41,7 +41,7 @@ static void on_retry(void *user)
 
     loop_timer_stop(g->retry);
     if (!list_empty(&g->doubts))
-        token_gate_refresh(g);
+        refresh(g);
 }
 
 static void on_refreshed(struct backend_call *call, int outcome, struct bytes part,
@@ -59,7 +59,7 @@ static void on_refreshed(struct backend_call *call, int outcome, struct bytes pa
            LIST_ENTRY(g->doubts.next, struct token_doubt, node)->refresh <= g->refresh_count)
         list_pop_front(&g->doubts);
     if (!list_empty(&g->doubts))
-        token_gate_refresh(g);
+        refresh(g);
 }
 
 struct token_gate *token_gate_new(struct loop *loop, struct backend *backend)
@@ -100,7 +100,7 @@ bool token_gate_is_open(struct token_gate *g)
         g->stored_generation != backend_stored_generation(g->backend))
         return false;
     if (age_ns >= WINDOW_NS / 2)
-        token_gate_refresh(g);
+        refresh(g);
     return true;
 }
 
@@ -123,7 +123,7 @@ void token_gate_doubt(struct token_gate *g, struct token_doubt *d, struct bytes 
     d->user_crc = crc32c(0, user.data, user.len);
     d->refresh = g->refresh_count + 1;
     list_push_back(&g->doubts, &d->node);
-    token_gate_refresh(g);
+    refresh(g);
 }
 
 void token_gate_forget(struct token_doubt *d)

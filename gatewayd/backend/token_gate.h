@@ -49,8 +49,6 @@ bool token_is_revocable(struct bytes token); /* by a logout; a JWT is not */
 
 /* Whether stored has announced every logout that has been acknowledged. */
 bool token_gate_is_open(struct token_gate *g);
-/* Opens the gate in the background, for a caller who tries again later. */
-void token_gate_refresh(struct token_gate *g);
 /* Starts a read that ends once stored has applied a read index. call->done must report success. */
 void token_gate_ask(struct token_gate *g, struct backend_call *call);
 void token_gate_note_success(struct token_gate *g, const struct backend_call *call);

@@ -10,8 +10,8 @@
  * As in etcd, the keep-alives before one that ends the stream get their responses. stored denies a
  * question as a whole, so a denied one is halved until the first forbidden lease is alone.
  *
- * The leader checks the user of each renewal, but does not learn the token. So a keep-alive with a
- * simple token waits here until this member knows of all logouts (token_gate.h).
+ * The leader checks the user of each renewal, but does not learn the token. So stored holds the
+ * response to a keep-alive with a simple token until it has announced that user's last logout.
  */
 #include <stdlib.h>
 #include <time.h>
@@ -215,7 +215,6 @@ struct keep_alive {
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     struct token_holder holder;
-    size_t confirmed_len; /* bytes at the front of the queue that came before the last read index */
     size_t suspect_count; /* leases at the front of the queue, of which one was denied */
     int end_outcome;      /* of a message that ends the stream once the queue is empty */
     bool half_closed;
@@ -272,12 +271,6 @@ static struct bytes identity_of(const struct keep_alive *state)
     return state->stamp != NULL ? bytes_of(state->stamp->data, state->stamp->len) : BYTES_EMPTY;
 }
 
-static bool may_miss_logout(const struct grpc_call *call)
-{
-    return !backend_auth_is_off(call->gw->backend) && token_is_revocable(call->base.token) &&
-           !token_gate_is_open(call->gw->token_gate);
-}
-
 static void on_reminded(struct renewal_share *share, int outcome, struct bytes answers)
 {
 }
@@ -296,10 +289,6 @@ static void remind(void *user)
     if (state->holder.may_be_revoked &&
         (state->holder.is_revocable || state->call->auth_outcome == OUT_INVALID_AUTH_TOKEN))
         return;
-    if (may_miss_logout(state->call)) {
-        token_gate_refresh(state->call->gw->token_gate);
-        return;
-    }
     backlog_note(b, buf_bytes(&state->waiting));
     /* stored renews the leases of a pending reminder by itself, and keeps even a canceled one. */
     if (state->reminder.question != NULL && b->reminded == b->ids.len && b->ids.len <= len_max)
@@ -354,11 +343,6 @@ static bool take_identity(struct grpc_call *call)
     return call->auth_outcome == OUT_OK || outlives_token(state, call->auth_outcome);
 }
 
-static bool awaits_leader(const struct keep_alive *state)
-{
-    return state->asked.question != NULL || backend_call_active(&state->call->backend);
-}
-
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
  * client opens another, at its next endpoint. A balancer may bring it back, so it does not wait for
@@ -378,7 +362,7 @@ static void check_pending(void *user)
     }
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
     if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
-        (!awaits_leader(state) && !state->call->auth_waiting)) {
+        (state->asked.question == NULL && !state->call->auth_waiting)) {
         loop_timer_stop(state->watchdog);
     } else if ((availability_daemon_hangs(gw->availability) &&
                 steering_can_move(gw->steering, r)) ||
@@ -394,14 +378,11 @@ static void start_watchdog(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
 
-    if (!awaits_leader(state))
+    if (state->asked.question == NULL)
         state->asked_ms = loop_now_ms(call->gw->loop);
     if (!loop_timer_active(state->watchdog))
         loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
 }
-
-static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
-                          uint64_t total_bytes);
 
 static void ask(struct grpc_call *call)
 {
@@ -409,8 +390,8 @@ static void ask(struct grpc_call *call)
     size_t count_max = state->suspect_count > 0 ? (state->suspect_count + 1) / 2 : RENEWALS_MAX;
     size_t len = MIN(state->waiting.len, count_max * sizeof(int64_t));
 
-    if (call->base.ended || state->is_refused || awaits_leader(state) ||
-        server_call_queued(&call->base) > QUEUED_BYTES_MAX)
+    if (call->base.ended || state->is_refused || state->asked.question != NULL ||
+        backend_call_active(&call->backend) || server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
         if (state->end_outcome != OUT_OK)
@@ -424,15 +405,6 @@ static void ask(struct grpc_call *call)
         return;
     }
     start_watchdog(call);
-    if (may_miss_logout(call))
-        len = MIN(len, state->confirmed_len);
-    if (len == 0) {
-        state->confirmed_len = state->waiting.len;
-        call->backend.done = on_read_index;
-        token_gate_ask(call->gw->token_gate, &call->backend);
-        return;
-    }
-    state->confirmed_len -= MIN(len, state->confirmed_len);
     buf_clear(&state->asked_ids);
     buf_append(&state->asked_ids, state->waiting.data, len);
     buf_clear(&state->asked_identity);
@@ -488,7 +460,11 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
         start_watchdog(call);
         return;
     }
-    if (grpc_auth_is_stale(call, outcome, buf_bytes(&state->asked_identity))) {
+    if (outcome == OUT_OK && state->asked_identity.len > 0 && state->holder.is_revocable &&
+        state->holder.may_be_revoked) {
+        r = wire_reader(BYTES_EMPTY);
+        requeue_asked(state);
+    } else if (grpc_auth_is_stale(call, outcome, buf_bytes(&state->asked_identity))) {
         requeue_asked(state);
     } else if (count > 1 && (auth_outcome_is_denial(outcome) || outcome == OUT_AUTH_OLD_REVISION)) {
         state->suspect_count = count;
@@ -504,21 +480,6 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     ask_for_queued(call);
 }
 
-static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
-                          uint64_t total_bytes)
-{
-    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
-    struct keep_alive *state = call->state;
-
-    backend_cancel(call->gw->backend, backend);
-    if (outcome != OUT_OK) {
-        on_renewed(&state->asked, outcome, BYTES_EMPTY);
-        return;
-    }
-    token_gate_note_success(call->gw->token_gate, backend);
-    ask_for_queued(call);
-}
-
 static void keep_alive_begin(struct grpc_call *call)
 {
     struct keep_alive *state = xcalloc(1, sizeof(*state));
@@ -527,8 +488,25 @@ static void keep_alive_begin(struct grpc_call *call)
     call->free_state = free_keep_alive;
     state->call = call;
     state->asked.done = on_renewed;
+    state->asked.has_simple_token = token_is_revocable(call->base.token);
     state->reminder.done = on_reminded;
     state->watchdog = loop_timer_new(call->gw->loop, "pending keep-alive", check_pending, state);
+}
+
+/* Call this only right after a lookup. A failure counts when the next question is due. */
+static void note_lookup(struct grpc_call *call)
+{
+    struct keep_alive *state = call->state;
+
+    take_identity(call);
+    if (call->auth_outcome == OUT_OK && identity_of(state).len > 0)
+        token_gate_hold(call->gw->token_gate, &state->holder, call->base.token, identity_of(state));
+}
+
+static void on_refreshed(struct grpc_call *call)
+{
+    note_lookup(call);
+    ask(call);
 }
 
 static void keep_alive_message(struct grpc_call *call, struct bytes message)
@@ -540,9 +518,7 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
         ask(call); /* The queue may have waited for this message's lookup. */
         return;
     }
-    take_identity(call); /* A failure counts when this message has its turn. */
-    if (call->auth_outcome == OUT_OK && identity_of(state).len > 0)
-        token_gate_hold(call->gw->token_gate, &state->holder, call->base.token, identity_of(state));
+    note_lookup(call);
     if (decode_numbers(message, number) != 0) {
         state->end_outcome = OUT_MALFORMED;
         ask(call);
@@ -572,7 +548,7 @@ const struct v3_handler v3_lease_keep_alive = {.run = keep_alive_begin,
                                                .on_message = keep_alive_message,
                                                .on_message_waits = start_watchdog,
                                                .on_half_closed = keep_alive_half_closed,
-                                               .on_refreshed = ask,
+                                               .on_refreshed = on_refreshed,
                                                .on_drained = ask_for_queued,
                                                .partial_service = MEMBER_SERVES_KEEP_ALIVES};
 const struct v3_handler v3_lease_ttl = {.run = time_to_live, .on_late = answer_late};

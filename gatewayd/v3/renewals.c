@@ -121,7 +121,7 @@ static void question_send(struct renewal_question *q)
     backend_read(q->owner->backend, &q->call,
                  q->parts.len > sizeof(struct part) ? PROTO_READ_LEASE_KEEP_ALIVE_SHARED
                                                     : PROTO_READ_LEASE_KEEP_ALIVE,
-                 false);
+                 q->identity.len > 0 && part_at(q, 0)->share->has_simple_token);
 }
 
 static void send_open(void *user)

@@ -25,6 +25,7 @@ struct renewal_share {
     /* The answer: {u32 length, LeaseKeepAliveResponse} for each lease in turn; or another outcome.
      * May ask again. Set by the owner. */
     void (*done)(struct renewal_share *share, int outcome, struct bytes answers);
+    bool has_simple_token; /* Set by the owner: the answer must follow the news of a logout. */
     struct renewal_question *question; /* under way; NULL: none */
     size_t index;                      /* in it */
 };

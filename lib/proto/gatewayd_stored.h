@@ -16,6 +16,7 @@ enum proto_read_kind {
     PROTO_READ_HASH_KV = 5, /* HashKVRequest -> HashKVResponse */
     PROTO_READ_STATUS = 6,  /* empty -> proto_store_status (not protobuf) */
 
+    /* A linearizable keep-alive waits only until its user's last logout has been announced. */
     PROTO_READ_LEASE_KEEP_ALIVE = 20, /* i64 ids -> per id {u32 length, LeaseKeepAliveResponse} */
     PROTO_READ_LEASE_TTL = 21,        /* LeaseTimeToLiveRequest -> LeaseTimeToLiveResponse */
     PROTO_READ_LEASES = 22,           /* LeaseLeasesRequest -> LeaseLeasesResponse */

@@ -3,6 +3,9 @@
  * member that forwards them may lag. Release 0.3.0 knows only the bare items.
  *
  *     u8 PROTO_FORWARD_RENEWALS, bytes items, and for each caller: u32 its items, bytes its stamp
+ *
+ * The result of such a keep-alive carries, in place of the granted TTL, the complement of the index
+ * after which no entry has logged out a token of its caller.
  */
 #ifndef CONCLAVE_PROTO_LEASE_FORWARD_H
 #define CONCLAVE_PROTO_LEASE_FORWARD_H

@@ -89,6 +89,7 @@ void proto_barrier_index_encode(struct buf *b, const struct proto_barrier_index 
     wire_put_u16(b, m->outcome);
     wire_put_u64(b, m->index);
     wire_put_u64(b, m->term);
+    wire_put_u64(b, m->auth_index);
 }
 
 int proto_barrier_index_decode(struct bytes body, struct proto_barrier_index *ret)
@@ -98,6 +99,7 @@ int proto_barrier_index_decode(struct bytes body, struct proto_barrier_index *re
     ret->outcome = wire_get_u16(&r);
     ret->index = wire_get_u64(&r);
     ret->term = wire_get_u64(&r);
+    ret->auth_index = wire_get_u64(&r);
     return wire_reader_done(&r);
 }
 

@@ -61,9 +61,10 @@ int proto_entry_read(struct wire_reader *r, struct proto_entry *ret);
 
 /* ---- progress ---- */
 struct proto_barrier_index {
-    uint16_t outcome; /* OUT_OK, OUT_NO_LEADER, OUT_TIMEOUT..., OUT_LEADER_CHANGED */
-    uint64_t index;   /* a read may be served once applied >= index */
-    uint64_t term;    /* this member leads in it now; 0: it does not lead */
+    uint16_t outcome;    /* OUT_OK, OUT_NO_LEADER, OUT_TIMEOUT..., OUT_LEADER_CHANGED */
+    uint64_t index;      /* a read may be served once applied >= index */
+    uint64_t term;       /* this member leads in it now; 0: it does not lead */
+    uint64_t auth_index; /* no later entry up to `index` changes users or roles, or is a logout */
 };
 void proto_barrier_index_encode(struct buf *b, const struct proto_barrier_index *m);
 int proto_barrier_index_decode(struct bytes body, struct proto_barrier_index *ret);

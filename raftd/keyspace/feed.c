@@ -13,6 +13,8 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/containers/list.h"
+#include "lib/util/hash/sha256.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
@@ -40,6 +42,8 @@ struct feed {
     struct feed_args args;
     uint64_t applied_index, durable_index, keyspace_bytes; /* as stored last reported them */
     uint64_t sent_index; /* of the last entry sent over this link */
+    uint64_t auth_index,
+        searched_index; /* of feed_auth_index: its result, and how far it has looked */
     struct list conf_pending;
     struct commit_time commit_time;
     bool cluster_version_seen;
@@ -87,6 +91,13 @@ static void note_conf(struct feed *f, const struct raft_entry *e, struct bytes b
     list_push_back(&f->conf_pending, &p->node);
 }
 
+static bool changes_auth(const struct proto_payload *p)
+{
+    if (p->kind == PROTO_KIND_AUTH_TOKEN) /* A login and an expiry revoke nothing. */
+        return p->body.len != SHA256_BYTES && p->origin_generation != 0;
+    return p->kind >= PROTO_KIND_AUTH_KEY && p->kind <= PROTO_KIND_ROLE_REVOKE_PERMISSION;
+}
+
 static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_payload *ret)
 {
     *ret = (struct proto_payload){0};
@@ -100,6 +111,8 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
         note_conf(f, e, ret->body);
     if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
         f->cluster_version_seen = true;
+    if (changes_auth(ret))
+        f->auth_index = MAX(f->auth_index, e->index);
 }
 
 static struct commit_time_state state_now(const struct feed *f)
@@ -269,6 +282,20 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a)
     }
     consensus_arm(f->args.consensus);
     return conf_changed ? 1 : 0;
+}
+
+uint64_t feed_auth_index(struct feed *f, uint64_t index)
+{
+    for (uint64_t i = MAX(f->searched_index, f->sent_index) + 1; i <= index; i++) {
+        const struct raft_entry *e = raft_log_entry(consensus_raft(f->args.consensus), i);
+        struct proto_payload payload;
+
+        if (e == NULL ||
+            (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 && changes_auth(&payload)))
+            f->auth_index = MAX(f->auth_index, i);
+        f->searched_index = i;
+    }
+    return MIN(f->auth_index, index);
 }
 
 uint64_t feed_applied_index(const struct feed *f)

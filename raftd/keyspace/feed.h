@@ -57,6 +57,9 @@ void feed_on_snapshot(struct feed *f, const struct proto_snap_meta *meta);
 /* Takes stored's APPLIED. Returns 1 if a membership change was executed, else 0, or -EBADMSG. */
 int feed_on_applied(struct feed *f, const struct proto_applied *a);
 
+/* Takes a committed index. No entry between the result and that index changes users or roles, or is
+ * a logout. This also covers the entries that wait for this member's disk. */
+uint64_t feed_auth_index(struct feed *f, uint64_t index);
 uint64_t feed_applied_index(const struct feed *f);
 uint64_t feed_durable_index(const struct feed *f);
 uint64_t feed_keyspace_bytes(const struct feed *f);

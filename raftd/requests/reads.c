@@ -8,6 +8,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/membership.h"
@@ -31,6 +32,7 @@ static void respond(void *user, uint64_t barrier_id, const struct proto_barrier_
     /* The index stays valid, because stored still serves the reads that an operator needs. */
     if (m->outcome == OUT_OK && hashes_forbid_reads(q->args.hashes))
         told.outcome = OUT_CORRUPT;
+    told.auth_index = m->term != 0 ? feed_auth_index(q->args.feed, m->index) : m->index;
     proto_barrier_index_encode(b, &told);
     stored_link_end(q->args.stored);
 }

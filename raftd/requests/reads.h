@@ -8,6 +8,7 @@
 #include <stdint.h>
 
 struct consensus;
+struct feed;
 struct hashes;
 struct raft_read_state;
 struct raftd_self;
@@ -21,6 +22,7 @@ struct reads_args {
     struct stored_link *stored;
     struct membership *membership;
     struct hashes *hashes;
+    struct feed *feed;
 };
 
 struct reads *reads_new(const struct reads_args *args);

@@ -42,6 +42,7 @@ struct auth_user {
     /* The revision that set the password, or 0 if that was before the table was decoded. Members
      * differ in this, so the result of an entry must not depend on it. */
     uint64_t password_revision;
+    uint64_t logout_index; /* of the last logout that may have been this user's; likewise */
     /* what follows from the roles; made when first asked for after a change */
     bool ranges_known;
     struct auth_ranges readable, writable;

@@ -69,8 +69,8 @@ bool auth_token_id_of(struct bytes text, struct auth_token_id *ret)
     return true;
 }
 
-static struct auth_token *find_digest(const struct auth_tokens *t,
-                                      const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+struct auth_token *auth_tokens_find_digest(const struct auth_tokens *t,
+                                           const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 {
     struct auth_token *token = hmap_get(&t->by_digest, key_of(digest));
 
@@ -81,7 +81,7 @@ static struct auth_token *find_digest(const struct auth_tokens *t,
 
 struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id)
 {
-    struct auth_token *token = find_digest(t, id->digest);
+    struct auth_token *token = auth_tokens_find_digest(t, id->digest);
 
     return token != NULL && token->id.index == id->index ? token : NULL;
 }
@@ -160,7 +160,7 @@ void auth_tokens_end_up_to(struct auth_tokens *t, uint64_t index, uint64_t last)
 void auth_tokens_end(struct auth_tokens *t, uint64_t index,
                      const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 {
-    struct auth_token *token = find_digest(t, digest);
+    struct auth_token *token = auth_tokens_find_digest(t, digest);
 
     t->end_index = index;
     if (token != NULL)

@@ -71,6 +71,8 @@ bool auth_token_id_of(struct bytes text, struct auth_token_id *ret);
 bool auth_token_index(struct bytes text, uint64_t *ret_index);
 
 struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id);
+struct auth_token *auth_tokens_find_digest(const struct auth_tokens *t,
+                                           const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
 /* Returns the token, which may have been there. One with the same digest and another index goes. */
 struct auth_token *auth_tokens_add(struct auth_tokens *t, const struct auth_token_id *id,
                                    struct bytes user);

@@ -7,8 +7,8 @@
  *
  * A keep-alive renews its lease on arrival and again in every tick while it waits. The response
  * needs proof that the renewal holds under any successor (lease_proof.c), but no disk. A remaining
- * TTL, and the statement that a lease is gone, are linearizable reads. With authentication, so is the
- * check of a keep-alive's caller.
+ * TTL, and the statement that a lease is gone, are linearizable reads. With authentication, a keep-alive
+ * also waits for a new read index, and for those entries before it that may have revoked its caller.
  *
  * The response to a revocation is a call too. It asks for the TTL of lease 0, which never exists.
  * Once the primary has said so, it has applied the revocation, and no predecessor renews any more.
@@ -45,6 +45,7 @@ enum {
     FORWARD_LEASES_MAX = 4096,        /* in one message to the leader, unless one call has more */
     FORWARD_CALLER_BYTES = 256 << 10, /* likewise */
     FORWARD_AGAIN_MS = 1000,
+    RENEW_AGAIN_MS = 250,           /* a quarter of the shortest TTL */
     REQUEST_TIMEOUT_BASE_MS = 5000, /* etcd: 5 s + 2 x election timeout */
     /* A call times out this much earlier than in gatewayd, whose error is less exact. */
     TIMEOUT_LEAD_MS = 200,
@@ -89,7 +90,9 @@ struct lease_call {
     int64_t revision;           /* when the call arrived */
     size_t position;            /* of its first item in the message to the leader */
     uint64_t wait_index;        /* the leader's applied index when it responded */
-    bool with_keys, with_origin;
+    uint64_t auth_index;        /* A keep-alive's caller is certain once this is applied. */
+    uint64_t answered_ms;
+    bool with_keys, with_origin, has_simple_token;
     bool names_callers; /* A member of release 0.3.0 does not, and has checked them by itself. */
     struct buf stamps;  /* A call of a gatewayd has one. */
     struct revocation *revocation; /* NULL for other calls */
@@ -260,20 +263,39 @@ static void finish(struct stored_leases *leases, struct lease_call *call, int ou
 
 /* ---- the primary responds ---- */
 
+static bool renew(struct stored_leases *leases, struct lease *l)
+{
+    enum lease_renewal renewal = lease_keeper_renew(&leases->keeper, l);
+
+    if (renewal == LEASE_MUST_CLEAR) {
+        wire_put_i64(&leases->deadlines, l->id);
+        wire_put_u64(&leases->deadlines, 0);
+    }
+    return renewal == LEASE_RENEWED;
+}
+
 /* Returns whether the result may be sent. */
 static bool serve_item(struct stored_leases *leases, const struct lease_call *call,
                        struct item *item)
 {
     struct lease *l = lease_table_find_client(table_of(leases), item->id);
-    enum lease_renewal renewal;
+    bool is_renewed;
 
-    if (item->op == OP_KEEP_ALIVE && call->names_callers) {
-        item->ttl = TTL_REFUSED;
-        item->granted = kv_auth_check_renewal(kv_of(leases), item->stamp, item->id);
-        if (item->granted != OUT_OK) /* The permission may be in an entry that is not applied. */
-            return lease_proof_is_current(leases, call->round);
-    }
     item->ttl = item->granted = l != NULL ? l->ttl : 0;
+    if (item->op == OP_KEEP_ALIVE && call->names_callers) {
+        uint64_t logout_index;
+        int outcome = kv_auth_check_renewal(kv_of(leases), item->stamp, item->id, &logout_index);
+
+        /* The caller may be valid, and its lease must last until its member has found that out. */
+        if (outcome == OUT_AUTH_OLD_REVISION && l != NULL)
+            renew(leases, l);
+        if (outcome != OUT_OK) { /* The permission may be in an entry that is not applied. */
+            item->ttl = TTL_REFUSED;
+            item->granted = outcome;
+            return lease_proof_is_current(leases, call->round);
+        }
+        item->granted = (int64_t)~MAX(logout_index, leases->loaded_index);
+    }
     /* etcd's clock is finer, so its clients see less than the TTL even right after a renewal. */
     if (item->op == OP_TTL)
         item->ttl =
@@ -284,15 +306,11 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
                leases->now_ms > leases->predecessor_until_ms;
     if (item->op == OP_TTL)
         return lease_proof_is_current(leases, call->round);
-    renewal = lease_keeper_renew(&leases->keeper, l);
-    if (renewal == LEASE_MUST_CLEAR) {
-        wire_put_i64(&leases->deadlines, l->id);
-        wire_put_u64(&leases->deadlines, 0);
-    }
+    is_renewed = renew(leases, l);
     /* An entry that is not applied may have revoked the caller's password or permission. */
-    if (kv_auth_store(kv_of(leases))->enabled && !lease_proof_is_current(leases, call->round))
+    if (kv_auth_store(kv_of(leases))->enabled && !lease_proof_has_current_auth(leases, call->round))
         return false;
-    return lease_proof_covers(leases, call->round, call->arrived_ms, l) && renewal == LEASE_RENEWED;
+    return lease_proof_covers(leases, call->round, call->arrived_ms, l) && is_renewed;
 }
 
 /* Serves the part that begins at *pos, and moves *pos past it. Returns whether it is complete. */
@@ -439,6 +457,19 @@ void lease_calls_forward(struct stored_leases *leases)
     leases->review = false;
 }
 
+/* What this member must have applied before gatewayd can judge the caller of a keep-alive. */
+static uint64_t auth_index_of(const struct lease_call *call)
+{
+    const struct item *item = &call->items[0];
+
+    if (item->ttl == TTL_REFUSED)
+        return item->granted == OUT_AUTH_OLD_REVISION ? call->wait_index : 0;
+    if (!call->has_simple_token)
+        return 0;
+    /* A leader of release 0.3.0 does not name the last logout. */
+    return item->granted < 0 ? ~(uint64_t)item->granted : call->wait_index;
+}
+
 static int take_results(struct stored_leases *leases, struct forward *f, struct bytes body)
 {
     struct wire_reader head = wire_reader(body);
@@ -460,6 +491,9 @@ static int take_results(struct stored_leases *leases, struct forward *f, struct 
             any_complete |= call->items[i].ttl != TTL_DEFERRED;
         }
         if (any_complete) {
+            if (call->auth_index == 0) /* A member that stays behind would reach no later one. */
+                call->auth_index = auth_index_of(call);
+            call->answered_ms = lease_host_now_ms(leases);
             list_remove(&call->node);
             list_push_back(&leases->answered, &call->node);
         }
@@ -504,21 +538,25 @@ static void drop_revoked(struct stored_leases *leases, struct lease_call *call)
 }
 
 /* The remaining time comes from the leader and the keys of a lease come from this member, so a
- * TTL call waits until this member has applied as much as the leader had. So does a keep-alive with
- * an outdated identity, because gatewayd then looks its caller up again. */
+ * TTL call waits until this member has applied as much as the leader had. A keep-alive waits only for
+ * the entries that may have revoked its caller, and is repeated meanwhile so that its leases last. */
 void lease_calls_answered(struct stored_leases *leases)
 {
     LIST_FOREACH_SAFE(it, tmp, &leases->answered) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
         bool is_keep_alive = call->items[0].op == OP_KEEP_ALIVE;
-        bool is_outdated =
-            call->items[0].ttl == TTL_REFUSED && call->items[0].granted == OUT_AUTH_OLD_REVISION;
+        bool knows_caller = call->auth_index <= kv_applied_index(kv_of(leases));
         bool caught_up = call->wait_index <= kv_applied_index(kv_of(leases));
 
         if (is_keep_alive && caught_up)
             drop_revoked(leases, call);
-        if ((is_keep_alive && !is_outdated) || caught_up || call->revocation != NULL)
+        if (is_keep_alive ? knows_caller : caught_up || call->revocation != NULL) {
             finish(leases, call, OUT_OK);
+        } else if (is_keep_alive && leases->now_ms >= call->answered_ms + RENEW_AGAIN_MS) {
+            list_remove(&call->node);
+            list_push_back(&leases->fresh, &call->node);
+            lease_host_request_turn(leases);
+        }
     }
 }
 
@@ -626,18 +664,19 @@ static struct lease_call *call_from_gateway(struct stored_leases *leases, struct
 }
 
 int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
-                       enum proto_read_kind kind, struct bytes stamp, struct bytes body)
+                       const struct proto_read *m)
 {
+    struct bytes stamp = m->identity, body = m->body;
     struct wire_reader r = wire_reader(body);
     struct lease_call *call;
-    bool with_keys = false, is_shared = kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED;
+    bool with_keys = false, is_shared = m->kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED;
     int64_t lease = 0;
 
     if (leases->call_count >= CALLS_MAX) {
         lease_host_too_many_calls(leases, CALLS_MAX);
         return OUT_TOO_MANY_REQUESTS;
     }
-    if (kind == PROTO_READ_LEASE_TTL) {
+    if (m->kind == PROTO_READ_LEASE_TTL) {
         if (decode_ttl_request(body, &lease, &with_keys) != OUT_OK)
             return OUT_MALFORMED;
         call = call_from_gateway(leases, gw, id, stamp, 1);
@@ -651,6 +690,7 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
         return OUT_MALFORMED;
     call = call_from_gateway(leases, gw, id, BYTES_EMPTY, body.len / sizeof(int64_t));
     kv_auth_update_stamp(kv_of(leases), stamp, &call->stamps);
+    call->has_simple_token = m->linearizable;
     for (size_t i = 0; i < call->count; i++)
         call->items[i] = (struct item){.op = OP_KEEP_ALIVE,
                                        .id = wire_get_i64(&r),

@@ -54,6 +54,7 @@ bool stored_leases_barrier_index(struct stored_leases *leases, uint64_t id,
           now_ms - p->asked.asked_ms >= leases->role.election_ms / 10)) {
         p->arrived = true;
         p->asked.index = m->index;
+        p->asked.auth_index = m->auth_index;
     } else {
         p->id = 0;
         p->wanted = true;
@@ -135,4 +136,12 @@ bool lease_proof_is_current(struct stored_leases *leases, uint64_t round)
     if (p->id == 0 && p->confirmed.number < round)
         p->wanted = true;
     return p->applied.number >= round;
+}
+
+bool lease_proof_has_current_auth(struct stored_leases *leases, uint64_t round)
+{
+    const struct lease_round *r = &leases->proof.confirmed;
+
+    return lease_proof_is_current(leases, round) ||
+           (r->number >= round && r->auth_index <= leases->applied_index);
 }

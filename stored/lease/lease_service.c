@@ -147,6 +147,7 @@ void stored_leases_work(struct stored_leases *leases)
 
         kv_get_state(kv_of(leases), &state);
         leases->loaded_revision = state.revision;
+        leases->loaded_index = kv_applied_index(kv_of(leases));
     }
     stored_leases_role(leases);
     lease_clock_note(&leases->clock, t, now_ms);

@@ -46,7 +46,7 @@ void stored_leases_free(struct stored_leases *leases);
 
 /* Takes keep-alives, or LEASE_TTL, whose permission it checks. OUT_OK means that the answer is sent later. */
 int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
-                       enum proto_read_kind kind, struct bytes stamp, struct bytes body);
+                       const struct proto_read *m);
 /* Sends a copy of the result once no member can renew the lease, or else OUT_TIMEOUT. */
 void stored_leases_revoked(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
                            const struct lease_revocation *revocation);

@@ -23,7 +23,7 @@ enum { LEASE_HOLD_MS = 50 }; /* after a refusal, before asking again */
 /* One request for a read index. They are numbered from 1. */
 struct lease_round {
     uint64_t number; /* 0: none */
-    uint64_t asked_ms, index;
+    uint64_t asked_ms, index, auth_index;
 };
 
 /* What the primary knows from read indexes of its term (lease_proof.c). */
@@ -45,6 +45,7 @@ struct stored_leases {
     uint64_t now_ms;         /* read at the start of the turn's work */
     struct buf message;      /* for encoding */
     int64_t loaded_revision; /* of the state's first turn; 0 before that */
+    uint64_t loaded_index;   /* the applied index at that time */
 
     /* the role */
     struct lease_role role;
@@ -102,6 +103,8 @@ bool lease_proof_covers(struct stored_leases *leases, uint64_t round, uint64_t a
                         const struct lease *l);
 /* Whether all entries are applied that were committed when the call arrived. */
 bool lease_proof_is_current(struct stored_leases *leases, uint64_t round);
+/* The same for those entries alone that change users or roles, or are logouts. */
+bool lease_proof_has_current_auth(struct stored_leases *leases, uint64_t round);
 
 void lease_calls_init(struct stored_leases *leases);
 void lease_calls_fini(struct stored_leases *leases);

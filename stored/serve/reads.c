@@ -185,7 +185,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
         if (refused == OUT_OK && m.kind != PROTO_READ_LEASE_TTL)
             refused = kv_auth_admit_read(kv_of(reads), m.kind, m.identity, m.body);
         if (refused == OUT_OK)
-            refused = stored_leases_read(reads->args.leases, gw, id, m.kind, m.identity, m.body);
+            refused = stored_leases_read(reads->args.leases, gw, id, &m);
         if (refused != OUT_OK)
             stored_gateway_send_result(gw, id, refused, BYTES_EMPTY);
         return;

@@ -3,11 +3,18 @@
 import concurrent.futures
 import contextlib
 import json
+import pathlib
 import threading
 import time
 
+import grpc
+
+from tests.cluster.shared.auth import login
 from tests.lib import Cluster, RpcError, error_of, expect, hold, options, pb, throughout, until
+from tests.lib.client import ROOT
+from tests.lib.wire.calls import LEASE, Caller
 from tests.lib.wire.protobuf import msg
+from tests.parity.tokens import log_out
 
 OUTAGE_S = 8
 
@@ -110,14 +117,104 @@ def test_leader_changes_do_not_keep_an_abandoned_lease():
             expect("the live client's lease exists", ttl_of(client, live) >= 0)
 
 
-def test_keep_alives_need_no_disk():
+def start_with(cluster, tokens):
+    """`tokens` is "simple", "jwt", or "none" for a cluster without authentication."""
+    cluster.flags.append("--bcrypt-cost=4")
+    if tokens == "jwt":
+        pathlib.Path(cluster.dir, "secret").write_text("s" * 32, encoding="ascii")
+        cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={cluster.dir}/secret,ttl=10m")
+    cluster.start()
+    if tokens != "none":
+        cluster.enable_auth()
+    return cluster
+
+
+@options(cases=["none", "simple", "jwt"])
+def test_keep_alives_need_no_disk(tokens):
     with Cluster(3, ["--election-timeout", "10000"], disks=True) as cluster:
-        client = cluster.start().client()
+        client = start_with(cluster, tokens).client()
         lease = client.grant(60)
         client.keep_alive(lease)
         with hung_disks(cluster):
             expect("a put fails", error_of(client.put, "key", timeout=0.5))
             throughout("keep-alives succeed", lambda: client.keep_alive(lease) == 60, 3, 0.5)
+
+
+def renews(stream, lease):
+    stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+    return next(stream).TTL > 0
+
+
+@options(cases={f"{role}-{tokens}": (role, tokens) for role in ("follower", "leader") for tokens in ("none", "simple", "jwt")})
+def test_keep_alives_pass_a_hung_disk(case):
+    """The client knows only that member, and the others go on committing."""
+    role, tokens = case
+    with Cluster(3, ["--election-timeout", "10000"], disks=True) as cluster:
+        follower, other = start_with(cluster, tokens).followers()
+        member = follower if role == "follower" else cluster.leader()
+        client, writer = member.client(), other.client()
+        writer.put("key")
+        lease = client.grant(60)
+        with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 30) as stream:
+            expect("the first keep-alive", renews(stream, lease))
+            term = client.status().raftTerm
+            member.disk.hang()
+            with repeating(lambda: writer.put("key", timeout=0.5), 0.1):
+                until("a sync hangs", lambda: member.disk.delayed)
+                throughout("keep-alives succeed", lambda: renews(stream, lease), 2, 0.2)
+            expect("the term, which changes once a hung leader gives up", writer.status().raftTerm, term)
+            member.disk.heal()
+
+
+@options(cases=["logout", "password"])
+def test_hung_leader_acknowledges_no_revoked_token(change):
+    """The followers commit and acknowledge the revocation, which the leader cannot apply."""
+    with Cluster(3, ["--election-timeout", "10000"], disks=True) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        follower = start_with(cluster, "simple").followers()[0]
+        leader, root = cluster.leader(), follower.client()
+        lease = root.grant(60)
+        with Caller(leader) as caller:
+            token = login(caller, *ROOT)
+
+            def keep_alive():
+                call = caller.channel.stream_stream(LEASE + "LeaseKeepAlive")
+                with contextlib.suppress(grpc.RpcError):
+                    return list(call(iter([msg((1, lease))]), metadata=[("token", token)], timeout=30))
+                return []
+
+            expect("the keep-alive before", keep_alive())
+            leader.disk.hang()
+            if change == "logout":
+                log_out(follower, token)
+            else:
+                root.call("Auth/UserChangePassword", msg((1, "root"), (2, "new")))
+            responses = pool.submit(keep_alive)
+            hold("the leader could respond", 1)
+            leader.disk.heal()
+            expect("the responses", responses.result(), [])
+
+
+@options(cases=["none", "other-token"])
+def test_lease_outlasts_a_hung_follower(logout):
+    """After the logout of another token of the same user, the response has to wait for the follower's disk."""
+    with Cluster(3, disks=True) as cluster:
+        member = start_with(cluster, "simple").followers()[0]
+        leader = cluster.leader()
+        client, writer = member.client(), leader.client()
+        with Caller(leader) as caller:
+            other_token = login(caller, *ROOT)
+        writer.put("key")
+        lease = client.grant(3)
+        with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 30) as stream:
+            expect("the first keep-alive", renews(stream, lease))
+            member.disk.hang()
+            writer.put("key", lease=lease)
+            if logout == "other-token":
+                log_out(leader, other_token)
+            with repeating(lambda: stream.send(pb.LeaseKeepAliveRequest(ID=lease)), 0.5):
+                throughout("the lease exists", lambda: writer.range("key").kvs, 4, 0.2)
+                member.disk.heal()
+                expect("the TTLs", {next(stream).TTL for _ in range(10)}, {3})
 
 
 def revoke(client, lease):

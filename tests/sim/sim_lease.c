@@ -389,8 +389,9 @@ void lease_submit(struct sim *s, struct sim_node *n, struct sim_op *op)
     pending_new(host, 0, op->id, 1)->leases[0] = op->lease;
     wire_put_i64(&body, op->lease);
     CHECK(s,
-          stored_leases_read(n->leases.service, &host->gateway, op->id, PROTO_READ_LEASE_KEEP_ALIVE,
-                             BYTES_EMPTY, buf_bytes(&body)) == OUT_OK,
+          stored_leases_read(n->leases.service, &host->gateway, op->id,
+                             &(struct proto_read){.kind = PROTO_READ_LEASE_KEEP_ALIVE,
+                                                  .body = buf_bytes(&body)}) == OUT_OK,
           "a keep-alive is refused");
 }
 

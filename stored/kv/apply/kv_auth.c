@@ -190,14 +190,6 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
     return auth_check(&kv->auth, &who, op);
 }
 
-/* Also true if that is not known, because the users were loaded at a later revision. */
-static bool may_predate_password(const struct kv *kv, const struct auth_identity *who)
-{
-    const struct auth_user *user = auth_store_user(&kv->auth, who->name);
-
-    return user != NULL && who->revision < MAX(user->password_revision, kv->auth.decoded_revision);
-}
-
 void kv_auth_update_stamp(struct kv *kv, struct bytes stamp, struct buf *ret)
 {
     const struct auth_user *user = NULL;
@@ -214,23 +206,31 @@ void kv_auth_update_stamp(struct kv *kv, struct bytes stamp, struct buf *ret)
     auth_stamp_encode(ret, &kv->auth, &who);
 }
 
-int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
+int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease,
+                          uint64_t *ret_logout_index)
 {
     struct auth_lease_keys keys = lease_keys(kv);
+    const struct auth_user *user;
     struct auth_identity who;
+    bool may_predate_password;
     int outcome;
 
+    *ret_logout_index = 0;
     if (LIKELY(!kv->auth.enabled))
         return OUT_OK;
     outcome = kv_auth_who_is(kv, stamp, &who);
-    if (outcome == OUT_OK && may_predate_password(kv, &who))
-        return OUT_AUTH_OLD_REVISION;
+    if (outcome != OUT_OK)
+        return outcome;
+    user = auth_store_user(&kv->auth, who.name);
+    *ret_logout_index = user != NULL ? user->logout_index : kv->auth_tokens.end_index;
+    /* The age of a password from before the users were loaded is not known. */
+    may_predate_password =
+        user != NULL && who.revision < MAX(user->password_revision, kv->auth.decoded_revision);
     who.revision = kv->auth.revision;
     /* Root needs no walk over the keys, of which a lease may have millions. */
-    if (outcome != OUT_OK ||
-        auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT}) == OUT_OK)
-        return outcome;
-    return auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
+    if (auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT}) != OUT_OK)
+        outcome = auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
+    return outcome == OUT_OK && may_predate_password ? OUT_AUTH_OLD_REVISION : outcome;
 }
 
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)

@@ -29,8 +29,10 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
  * revision unless its user's password is newer. It then shows the leader what this member knew. */
 void kv_auth_update_stamp(struct kv *kv, struct bytes stamp, struct buf *ret);
 /* kv_auth_check for such a keep-alive, which may have been admitted by old rights or an old password.
- * OUT_AUTH_OLD_REVISION: that member has to catch up, and to identify the caller again. */
-int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease);
+ * OUT_AUTH_OLD_REVISION: that member has to catch up, and to identify the caller again.
+ * With OUT_OK, no entry that this process has applied after *ret_logout_index logged the user out. */
+int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease,
+                          uint64_t *ret_logout_index);
 
 /* The same for all leases from id *next on, as their list tells that they exist: OUT_OK, a refusal, or
  * -EAGAIN after about `max` keys, with the place to go on at in *next (0 at first). */

@@ -83,6 +83,16 @@ static int decode_permission(struct bytes message, struct auth_permission_args *
 
 /* ---- entries ---- */
 
+/* A member that has restarted may lack the token, which can then be any user's. */
+static void note_logout(struct kv *kv, const uint8_t *digest, uint64_t index)
+{
+    const struct auth_token *token = auth_tokens_find_digest(&kv->auth_tokens, digest);
+
+    for (size_t i = 0; i < kv->auth.user_count; i++)
+        if (token == NULL || bytes_eq(auth_token_user(token), buf_bytes(&kv->auth.users[i].name)))
+            kv->auth.users[i].logout_index = index;
+}
+
 /* A client shows a digest only if it had the token, but only a daemon may end unnamed ones. */
 static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint64_t index)
 {
@@ -96,8 +106,11 @@ static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint6
         return;
     if (last != 0)
         auth_tokens_end_up_to(&kv->auth_tokens, index, last);
-    for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES)
+    for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES) {
+        if (is_logout)
+            note_logout(kv, digests.data + at, index);
         auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
+    }
     kv->auth_tokens.logout_count += is_logout;
 }
 
