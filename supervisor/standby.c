@@ -101,12 +101,19 @@ static int write_note(const struct datadir *d, const char *cluster)
     return r == 0 ? tree_sync(d->path) : r;
 }
 
-static void remove_kept(const struct datadir *d, const char *name)
+/* The cluster has all that a former member had applied, but it may lack what a repair set aside. */
+static void free_name(const struct datadir *d, const char *name)
 {
     CLEANUP(freep) char *data = xasprintf("%s/%s", d->path, name);
     CLEANUP(freep) char *segments = xasprintf("%s/%s", d->wal_path, name);
+    CLEANUP(freep) char *kept = tree_unused_path(data);
 
-    tree_remove(data);
+    if (!member_dir_has_old_data(data))
+        tree_remove(data);
+    else if (rename(data, kept) == 0)
+        log_info("%s has files that a repair has left, and is kept as %s", data, kept);
+    else
+        log_warn("cannot rename %s to %s: %s", data, kept, strerror(errno));
     tree_remove(segments);
 }
 
@@ -118,7 +125,7 @@ int standby_set_data_aside(struct datadir *d, char **ret_why)
     int r;
 
     if (datadir_has(d->path, DATA_MEMBER))
-        remove_kept(d, is_learner ? DATA_FORMER_LEARNER : DATA_REPLACED);
+        free_name(d, is_learner ? DATA_FORMER_LEARNER : DATA_REPLACED);
     r = datadir_move_aside(d->path, DATADIR_TOP, mover, &aside);
     if (r == 0 && aside != NULL)
         log_info("the data of the former member is kept in %s", aside);
@@ -164,7 +171,7 @@ static int become_learner(struct settings *s, struct datadir *d, const char *cal
                   why != NULL ? why : strerror(-r));
         return r;
     }
-    remove_kept(d, DATA_FORMER_LEARNER);
+    free_name(d, DATA_FORMER_LEARNER);
     settings_override(s, "initial-cluster", cluster + 1);
     settings_override(s, "initial-cluster-state", "existing");
     log_warn(

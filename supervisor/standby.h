@@ -7,7 +7,8 @@
  *
  * The directories tell the role after a crash. The data of a former member moves to
  * replaced-member/, where it takes the place of an earlier one. A learner may have received nothing,
- * so its data moves to former-learner/ instead, and stays until the host is called again.
+ * so its data moves to former-learner/ instead, and stays until the host is called again. An earlier
+ * directory with files that a repair has left gets a number instead of being deleted.
  */
 #ifndef CONCLAVE_SUPERVISOR_STANDBY_H
 #define CONCLAVE_SUPERVISOR_STANDBY_H

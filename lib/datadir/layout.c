@@ -92,8 +92,8 @@ const struct datadir_entry datadir_entries[] = {
     {IN_MEMBER(DATA_DB_CORRUPT "*"), "stored", .kind = DATADIR_OLD_DATA},
     {IN_MEMBER(DATA_DB_KEPT "*"), "stored", .kind = DATADIR_OLD_DATA},
     {IN_MEMBER(DATA_ENTRIES_KEPT "*"), "raftd", .kind = DATADIR_OLD_DATA},
-    {DATA_REPLACED, TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
-    {DATA_FORMER_LEARNER, TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
+    {DATA_REPLACED "*", TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
+    {DATA_FORMER_LEARNER "*", TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
     {DATA_BEFORE_RESTORE "*", TOP | WAL, "admin", DATADIR_OLD_DATA, UNDO},
     {DATA_SET_ASIDE "*", TOP | WAL, "admin, the operator", .kind = DATADIR_OLD_DATA},
     {DATA_OF_ETCD_GLOB, TOP | WAL, "restore", .kind = DATADIR_OLD_DATA},
@@ -178,6 +178,23 @@ static bool is_current(const char *name)
 bool datadir_has_files(const char *dir)
 {
     return has_any(dir, is_current);
+}
+
+static bool is_left_by_repair(const char *name)
+{
+    CLEANUP(freep) char *in_member = xasprintf(DATA_MEMBER "/%s", name);
+    const struct datadir_entry *e = entry_of(in_member, TOP);
+
+    if (e == NULL)
+        e = entry_of(name, WAL);
+    return e != NULL && e->kind == DATADIR_OLD_DATA;
+}
+
+bool member_dir_has_old_data(const char *member_dir)
+{
+    CLEANUP(freep) char *wal = xasprintf("%s/" DATA_WAL, member_dir);
+
+    return has_any(member_dir, is_left_by_repair) || has_any(wal, is_left_by_repair);
 }
 
 bool datadir_knows(const char *name)

@@ -143,8 +143,13 @@ def test_standby_by_hand(target):
         until("it is a learner again", lambda: daemons(spare) == {"proxyd", "raftd", "stored"})
         ctl(first, "member", "promote", ids(first)["spare"])
         wait_voters([first, spare])
+        for repaired in "member/db.kept-7", "replaced-member/wal/corrupt":
+            os.makedirs(f"{spare.data_dir}/{repaired}")
         ctl(first, "member", "remove", ids(first)["spare"])
         wait_spare(spare)
+        for kept in "replaced-member/db.kept-7", "replaced-member.2/wal/corrupt":
+            if not os.path.isdir(f"{spare.data_dir}/{kept}"):
+                raise Failure(f"{kept}, which a repair has left, was not kept")
         cluster.stop()
     return "spare, learner, voter, spare"
 
