@@ -194,7 +194,8 @@ bool member_dir_has_old_data(const char *member_dir)
 {
     CLEANUP(freep) char *wal = xasprintf("%s/" DATA_WAL, member_dir);
 
-    return has_any(member_dir, is_left_by_repair) || has_any(wal, is_left_by_repair);
+    return has_any(member_dir, is_left_by_repair) || has_any(wal, is_left_by_repair) ||
+           datadir_has(member_dir, DATA_DB "/" DATA_KEEP_MARK);
 }
 
 bool datadir_knows(const char *name)

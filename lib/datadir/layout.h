@@ -51,7 +51,7 @@ bool wal_dir_has_segments(const char *wal_dir);
 bool datadir_has_data(const char *data_dir, const char *wal_dir);
 /* Whether it has anything but hidden files, lost+found and old data. */
 bool datadir_has_files(const char *dir);
-/* Whether a member/, under any name, has files that a repair has set aside. */
+/* Whether a member/, under any name, has files that a repair has set aside or was to keep. */
 bool member_dir_has_old_data(const char *member_dir);
 /* Whether this name belongs in a data directory. */
 bool datadir_knows(const char *name);

@@ -171,3 +171,25 @@ Test(datadir, data_and_foreign_files_are_recognized)
         cr_expect_eq(datadir_is_foreign(dir), rows[i].is_foreign, "%s", rows[i].names);
     }
 }
+
+Test(datadir, what_a_repair_leaves_is_recognized)
+{
+    static const struct {
+        const char *names;
+        bool has_old_data;
+    } rows[] = {
+        {"db/CURRENT db/CORRUPT db.old wal/0.wal", false},
+        {"db/KEEP", true},
+        {"db.kept-7", true},
+        {"db.corrupt.2", true},
+        {"entries.kept-7", true},
+        {"wal/corrupt/0.wal", true},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        CLEANUP(freep) char *dir = xasprintf("%zu", i);
+
+        make(dir, rows[i].names);
+        cr_expect_eq(member_dir_has_old_data(dir), rows[i].has_old_data, "%s", rows[i].names);
+    }
+}
