@@ -88,6 +88,7 @@ static size_t choose_last(struct daily_backups *d, struct moment to)
 
     if (to.time_ms == 0)
         return last;
+    daily_backups_check_time(d, to.time_ms);
     while (last > 0 && d->list[last - 1].time_ms - DOWNLOAD_MS_MAX >= to.time_ms)
         last--;
     while ((first = daily_backups_trace(d, last)) > 0 && d->list[first - 1].time_ms >= to.time_ms)
@@ -107,8 +108,8 @@ static void read_daily(struct reading *r, struct daily_backups *d)
                 moment_format(d->list[d->count - 1].time_ms).text);
     if (first > 0)
         fprintf(stderr,
-                "Warning: the revisions go back after %s, as by a restore. To read that backup or "
-                "an older one, give it as --from.\n",
+                "Warning: the newer backups do not continue the history of %s, as after a restore. "
+                "To read that backup or an older one, give it as --from.\n",
                 d->list[first - 1].path);
     r->next = MAX(since.revision, 1);
     r->last = to.revision;

@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,6 +18,8 @@
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
+
+#define MARKER_SUFFIX ".kept"
 
 static const char *ending_of(bool lacks_v2)
 {
@@ -87,6 +90,11 @@ int64_t backup_dir_time_ms(const struct dirent *backup)
 
     (void)strptime(strchr(backup->d_name + strlen("conclave-"), '-'), "-%Y%m%dT%H%M%S", &tm);
     return (int64_t)timegm(&tm) * 1000;
+}
+
+char *backup_dir_marker_path(const struct backup_dir *d, const struct dirent *backup)
+{
+    return xasprintf("%s/.%s" MARKER_SUFFIX, d->path, backup->d_name);
 }
 
 void backup_dir_close(struct backup_dir *d)
@@ -192,6 +200,27 @@ static bool retain(struct retention *state, const char *path, const char *marker
     return is_wanted || is_last;
 }
 
+/* The user deletes the backups that are kept, and does not see their markers. */
+static void remove_orphaned_markers(const char *path)
+{
+    DIR *dir = opendir(path);
+    const struct dirent *entry;
+    struct stat st;
+
+    if (dir == NULL)
+        return;
+    while ((entry = readdir(dir)) != NULL) {
+        CLEANUP(freep) char *backup = xstrdup(entry->d_name + 1);
+
+        if (fnmatch(".conclave-*Z*.db" MARKER_SUFFIX, entry->d_name, 0) != 0)
+            continue;
+        backup[strlen(backup) - strlen(MARKER_SUFFIX)] = '\0';
+        if (fstatat(dirfd(dir), backup, &st, AT_SYMLINK_NOFOLLOW) < 0 && errno == ENOENT)
+            (void)unlinkat(dirfd(dir), entry->d_name, 0);
+    }
+    closedir(dir);
+}
+
 int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newest, bool lacks_v2)
 {
     CLEANUP(retention_fini)
@@ -203,7 +232,7 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newe
         return r;
     for (size_t i = d->older_count; i-- > 0;) {
         CLEANUP(freep) char *path = xasprintf("%s/%s", d->path, d->older[i]->d_name);
-        CLEANUP(freep) char *marker = xasprintf("%s/.%s.kept", d->path, d->older[i]->d_name);
+        CLEANUP(freep) char *marker = backup_dir_marker_path(d, d->older[i]);
         struct stat st;
 
         if (!is_of_kind(d->older[i], lacks_v2) || lstat(path, &st) < 0 || !S_ISREG(st.st_mode) ||
@@ -215,5 +244,6 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newe
         else
             r = -errno;
     }
+    remove_orphaned_markers(d->path);
     return r;
 }

@@ -26,6 +26,8 @@ int backup_dir_open(struct backup_dir *d, const char *path);
 /* Only lists d->path, which needs no permission to write. Returns 0 or a negative errno. */
 int backup_dir_scan(struct backup_dir *d);
 int64_t backup_dir_time_ms(const struct dirent *backup); /* from its name */
+/* The file that exists if the retention has found that a backup is the last of its history. free() it. */
+char *backup_dir_marker_path(const struct backup_dir *d, const struct dirent *backup);
 void backup_dir_close(struct backup_dir *d);
 char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2); /* free() */
 

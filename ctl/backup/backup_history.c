@@ -1,7 +1,8 @@
 /*
  * A version of a key states two facts: that it was written in its revision, and that its key was created in
- * a revision. The second fact outlasts the compaction of that revision. A file has all facts that a
- * later file of its history states about its revisions, because a compaction only removes some.
+ * a revision. The second fact outlasts the compaction of that revision. A deletion states one fact. A file
+ * has all facts that a later file of its history states about its revisions, because a compaction only
+ * removes some.
  */
 #include "ctl/backup/backup_history.h"
 
@@ -59,7 +60,7 @@ bool backup_is_of_other_cluster(const struct snapshot_file *older,
 
 struct walk {
     struct backup_history history;
-    struct file_sweep sweep;
+    struct file_sweep *sweep; /* may be NULL */
 };
 
 static void add_fact(struct backup_history *h, int64_t revision, struct bytes content,
@@ -78,11 +79,11 @@ static void take_record(void *user, const struct snapshot_record *r)
 {
     struct walk *w = user;
 
-    file_sweep_reach(&w->sweep, r->encoded);
-    if (r->is_deletion)
-        return;
-    add_fact(&w->history, r->revision, r->encoded, false);
-    add_fact(&w->history, r->kv.create_revision, r->kv.key, true);
+    if (w->sweep != NULL)
+        file_sweep_reach(w->sweep, r->encoded);
+    add_fact(&w->history, r->revision, r->is_deletion ? r->kv.key : r->encoded, false);
+    if (!r->is_deletion)
+        add_fact(&w->history, r->kv.create_revision, r->kv.key, true);
 }
 
 static int by_hash(const void *pa, const void *pb)
@@ -92,30 +93,43 @@ static int by_hash(const void *pa, const void *pb)
     return (a->hash > b->hash) - (a->hash < b->hash);
 }
 
+static struct backup_history collect(const struct snapshot_file *file, struct file_sweep *sweep)
+{
+    struct snapshot_span span = {0};
+    struct walk w = {.sweep = sweep};
+    struct backup_history *h = &w.history;
+    struct bytes index;
+
+    h->is_known = snapshot_walk(file, take_record, &w, &span);
+    h->revision = span.newest;
+    h->compact_revision = span.oldest;
+    index = value_of(file, ETCD_META, BYTES_LIT("consistent_index"));
+    h->raft_index = index.len == sizeof(uint64_t) ? wire_load_be64(index.data) : 0;
+    if (h->fact_count > 0)
+        qsort(h->facts, h->fact_count, sizeof(*h->facts), by_hash);
+    return *h;
+}
+
+struct backup_history backup_history_of(const struct snapshot_file *file)
+{
+    return collect(file, NULL);
+}
+
 struct backup_history backup_history_read(const char *path)
 {
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
     CLEANUP(freep) char *why = NULL;
-    struct snapshot_span span = {0};
+    struct backup_history history = {0};
     uint8_t digest[SHA256_BYTES];
-    struct walk w = {0};
-    struct backup_history *h = &w.history;
-    struct bytes index;
+    struct file_sweep sweep;
 
     if (snapshot_file_open(path, &file, &why) != 0)
-        return *h;
-    /* The sweep keeps the file from filling the page cache. */
-    file_sweep_init(&w.sweep, file.image, fd, basename(path));
-    h->is_known = snapshot_walk(&file, take_record, &w, &span);
-    file_sweep_end(&w.sweep, digest);
-    h->revision = span.newest;
-    h->compact_revision = span.oldest;
-    index = value_of(&file, ETCD_META, BYTES_LIT("consistent_index"));
-    h->raft_index = index.len == sizeof(uint64_t) ? wire_load_be64(index.data) : 0;
-    if (h->fact_count > 0)
-        qsort(h->facts, h->fact_count, sizeof(*h->facts), by_hash);
-    return *h;
+        return history;
+    file_sweep_init(&sweep, file.image, fd, basename(path));
+    history = collect(&file, &sweep);
+    file_sweep_end(&sweep, digest);
+    return history;
 }
 
 bool backup_history_continues(const struct backup_history *newer,

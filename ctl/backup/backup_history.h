@@ -23,7 +23,9 @@ struct backup_history {
 bool backup_is_of_other_cluster(const struct snapshot_file *older,
                                 const struct snapshot_file *newer);
 
-/* Reads a file that has passed backup_file_open. A failure leaves the history unknown. */
+/* Reads a file that has passed bbolt_check. A failure leaves the history unknown. */
+struct backup_history backup_history_of(const struct snapshot_file *file);
+/* The same for a file that has passed backup_file_open, without filling the page cache. */
 struct backup_history backup_history_read(const char *path);
 /* Whether writes and compactions can have turned `older` into `newer`. */
 bool backup_history_continues(const struct backup_history *newer,

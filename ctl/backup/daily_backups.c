@@ -6,9 +6,9 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
-#include <xxhash.h>
 #include "ctl/backup/backup_dir.h"
 #include "ctl/backup/backup_file.h"
+#include "ctl/backup/backup_history.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
@@ -39,9 +39,13 @@ struct daily_backups daily_backups_list(const char *path)
 
     if (r < 0 && r != -ENOENT && r != -ENOTDIR)
         ctl_die(CTL_EXIT_ERROR, "%s: %s", path, strerror(-r));
-    for (size_t i = 0; i < d.count; i++)
+    for (size_t i = 0; i < d.count; i++) {
+        CLEANUP(freep) char *kept = backup_dir_marker_path(&dir, dir.older[i]);
+
         d.list[i] = (struct daily_backup){.path = xasprintf("%s/%s", path, dir.older[i]->d_name),
-                                          .time_ms = backup_dir_time_ms(dir.older[i])};
+                                          .time_ms = backup_dir_time_ms(dir.older[i]),
+                                          .ends_history = owner_stat(AT_FDCWD, kept, &st) == 0};
+    }
     return d;
 }
 
@@ -52,51 +56,44 @@ void daily_backups_fini(struct daily_backups *d)
     free(d->list);
 }
 
-struct walk {
-    struct daily_backup *backup;
-    const struct daily_backup *previous; /* NULL: none is compared */
-};
-
-static void take_record(void *user, const struct snapshot_record *r)
+static void open_backup(struct daily_backup *b, struct snapshot_file *ret)
 {
-    const struct walk *w = user;
-    struct daily_backup *b = w->backup;
-    uint64_t seed = XXH3_64bits_withSeed(r->kv.key.data, r->kv.key.len,
-                                         2 * (uint64_t)r->revision + r->is_deletion);
-
-    b->last_revision = r->revision;
-    b->last_hash = XXH3_64bits_withSeed(r->kv.value.data, r->kv.value.len, seed);
-    b->has_previous_end |= w->previous != NULL && w->previous->last_hash == b->last_hash;
-}
-
-static void read_backup(struct daily_backup *b, const struct daily_backup *previous)
-{
-    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     char *why = NULL;
 
-    if (backup_file_open_input(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
-        !snapshot_walk(&file, take_record, &(struct walk){b, previous}, &b->span))
+    if (backup_file_open_input(b->path, ret, &why) != 0 || bbolt_check(&ret->db, &why) != 0 ||
+        (b->span.newest == 0 && !snapshot_walk(ret, NULL, NULL, &b->span)))
         ctl_die(CTL_EXIT_ERROR, "%s: %s; give another of the files as --from", b->path,
                 why != NULL ? why : SNAPSHOT_UNREADABLE);
 }
 
 static struct snapshot_span span_of(struct daily_backup *b)
 {
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+
     if (b->span.newest == 0)
-        read_backup(b, NULL);
+        open_backup(b, &file);
     return b->span;
 }
 
-/* A restored cluster may have used the same revisions again, and passed them, by its next backup. */
+/* The retention's rule. Its markers count too, because it may have removed the backup that showed a wipe. */
 static bool follows_previous(struct daily_backup *b)
 {
-    if (span_of(b - 1).newest > span_of(b).newest || span_of(b - 1).oldest > span_of(b).oldest)
-        return false;
-    if (b[-1].last_revision <= b->span.oldest)
-        return true;
-    if (!b->has_previous_end)
-        read_backup(b, b - 1);
-    return b->has_previous_end;
+    CLEANUP(snapshot_file_close) struct snapshot_file older_file = {0};
+    CLEANUP(snapshot_file_close) struct snapshot_file newer_file = {0};
+    CLEANUP(backup_history_fini) struct backup_history older = {0};
+    CLEANUP(backup_history_fini) struct backup_history newer = {0};
+    struct daily_backup *previous = b - 1;
+
+    if (previous->is_continued || previous->ends_history)
+        return previous->is_continued;
+    open_backup(previous, &older_file);
+    open_backup(b, &newer_file);
+    older = backup_history_of(&older_file);
+    newer = backup_history_of(&newer_file);
+    previous->is_continued = !backup_is_of_other_cluster(&older_file, &newer_file) &&
+                             backup_history_continues(&newer, &older);
+    previous->ends_history = !previous->is_continued;
+    return previous->is_continued;
 }
 
 size_t daily_backups_trace(struct daily_backups *d, size_t last)
@@ -141,6 +138,14 @@ static size_t choose_by_revision(struct daily_backups *d, int64_t revision)
     return chosen;
 }
 
+void daily_backups_check_time(struct daily_backups *d, int64_t time_ms)
+{
+    for (struct daily_backup *b = d->list + 1; b < d->list + d->count; b++)
+        if (b[-1].time_ms < time_ms && time_ms < b->time_ms && !follows_previous(b))
+            refuse(d, "no backup covers that time, because the backups before and after it are of "
+                      "different clusters or histories, as after a wipe or a restore");
+}
+
 size_t daily_backups_choose(struct daily_backups *d, struct moment to)
 {
     size_t count = d->count;
@@ -156,5 +161,6 @@ size_t daily_backups_choose(struct daily_backups *d, struct moment to)
     for (size_t i = 0; i < count; i++)
         if (d->list[i].time_ms > to.time_ms)
             refuse(d, "that time is ambiguous, because the times of the backups go backwards");
+    daily_backups_check_time(d, to.time_ms);
     return count - 1;
 }

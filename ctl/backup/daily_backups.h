@@ -9,9 +9,8 @@ struct daily_backup {
     char *path;
     int64_t time_ms;
     struct snapshot_span span; /* zero until daily_backups_trace reads it */
-    int64_t last_revision;     /* of its last record, */
-    uint64_t last_hash;        /* and a hash of that record */
-    bool has_previous_end;     /* It has the last record of the backup before it. */
+    bool ends_history;         /* The retention or a comparison has found that. */
+    bool is_continued;         /* A comparison with the next backup has found that. */
 };
 
 struct daily_backups {
@@ -26,6 +25,8 @@ void daily_backups_fini(struct daily_backups *d);
 /* The index of the newest backup that has the revision, or that had been made by the time. A zeroed
  * moment means the newest. */
 size_t daily_backups_choose(struct daily_backups *d, struct moment to);
+/* Refuses a time between two backups of different histories: nothing shows which was current then. */
+void daily_backups_check_time(struct daily_backups *d, int64_t time_ms);
 /* The index of the oldest backup whose history leads to backup `last` without a restore. */
 size_t daily_backups_trace(struct daily_backups *d, size_t last);
 

@@ -115,6 +115,54 @@ def test_daily_backups_with_reused_revisions():
         for day, file in enumerate(sorted(pathlib.Path(daily).glob("*.db")), 1):
             file.rename(f"{daily}/conclave-{day:06}-202001{day:02}T030000Z.db")
         expect("the changes before the restore", changes("--from", daily, "--to=2020-01-01 02:30"), changes(members=old.members))
+        for command in ("export", "history", "revert"):
+            refusal = run(command, "--from", daily, "--to=2020-01-01 12:00", members=new.members, status=1).err
+            expect(f"{command} refuses a time between two histories: {refusal}", "no backup covers that time" in refusal)
+        expect("the keys at a backup's own time", exported("--from", daily, "--to=2020-01-01 03:00"), {"/k/a": "b"})
+
+
+def test_time_between_daily_backups_that_look_alike():
+    """The revisions rise in each pair of backups, and the later backup has compacted those of the earlier one."""
+    with Cluster(1, QUICK) as one, Cluster(1, QUICK) as other:
+        daily, member = pathlib.Path(one.dir) / "daily", one.members[0]
+
+        def end_day(day, cluster, writes, deletes=False):
+            with cluster.client() as client:
+                for _ in range(writes):
+                    put(client, "/k/a", str(day))
+                if deletes:
+                    delete(client, b"/k/a")
+                    put(client, "/k/a", str(day))
+                compact(client)
+            Ctl(cluster.members, "snapshot", "backup", daily, "--min-free-mib=0", "--keep=1").end()
+            max(daily.glob("conclave-*.db")).rename(daily / f"conclave-{day:06}-202001{day:02}T030000Z.db")
+
+        def expect_refusal(what, day):
+            expect(what, "no backup covers" in run("export", "--from", daily, f"--to=2020-01-{day:02} 12:00", status=1).err)
+        end_day(1, other.start(), 1)
+        end_day(2, one.start(), 10, deletes=True)
+        expect_refusal("the next backup is of another cluster", 1)
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        end_day(3, one.start(), 1)
+        end_day(4, one, 30, deletes=True)
+        expect("the backups", sorted(int(file.name.split("-")[1]) for file in daily.glob("*.db")), [1, 2, 4])
+        expect_refusal("the backup that showed the wipe is gone", 2)
+
+
+def test_daily_backups_that_differ_only_in_a_deletion():
+    with Cluster(1, QUICK) as cluster:
+        daily, member = f"{cluster.dir}/daily", cluster.members[0]
+        for write in (put, delete):
+            with cluster.start().client() as client:
+                put(client, "/k/a")
+                revision = write(client, b"/k/a")
+                for _ in range(10 * (write is delete)):  # The Raft index must not reveal the wipe.
+                    put(client, "/k/b")
+            Ctl(cluster.members, "snapshot", "backup", daily, "--min-free-mib=0").end()
+            member.stop()
+            shutil.rmtree(member.data_dir)
+        expect("an ambiguous revision", "restore" in run("export", "--from", daily, "--to", revision, status=1).err)
 
 
 def test_location():

@@ -78,6 +78,10 @@ def test_wiped_cluster_that_catches_up_keeps_the_last_backup(target):
         write("c")
         backup(m, "--keep=1")
         expect("the backups after all keys were replaced without a wipe", numbers(), [1, 2, 6])
+        first, second, _ = sorted(Path("saved").glob("conclave-*"))
+        first.unlink()
+        backup(m, "--keep=1")
+        expect("the markers after a kept backup was deleted", [p.name for p in Path("saved").glob(".*.kept")], [f".{second.name}.kept"])
 
 
 def test_clusters_that_share_a_directory_remove_only_their_own(target):
