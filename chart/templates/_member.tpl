@@ -144,8 +144,9 @@ spec:
     volumeMounts:
     - {name: run, mountPath: /run/conclave}
     - {name: archive, mountPath: /var/lib/conclave_archive}
-    # For the list of the backups that the member has seen, which must outlast the pod.
-    - {name: data, mountPath: /var/lib/conclave_volume}
+    # For the list of the backups that the member has seen, which must outlast the pod. The kubelet creates the
+    # directory with the mode and the group of the volume, and the member's data stays out of reach.
+    - {name: data, mountPath: /var/lib/conclave_volume, subPath: archive}
     - {name: archive-settings, mountPath: /var/lib/conclave_trust}
     - {name: scratch, mountPath: /var/tmp}
     {{- if $.Values.restore.location }}

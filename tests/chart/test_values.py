@@ -95,11 +95,12 @@ def test_pods_are_restricted_and_mount_what_exists():
             {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}])
         mounts = [mount for container in containers for mount in container["volumeMounts"]]
         expect("the mounted volumes", {mount["name"] for mount in mounts}, {volume["name"] for volume in pod["volumes"]} | claims)
-        expect("mounts that would not be updated", [mount for mount in mounts if "subPath" in mount], [])
+        expect("mounts that would not be updated", [mount for mount in mounts if "subPath" in mount and mount["name"] not in claims], [])
     expect("the Secrets of a proxy", [volume["secret"] for volume in proxy["volumes"] if "secret" in volume],
            [{"secretName": "client", "items": [{"key": "ca.crt", "path": "ca.crt"}]}])
-    expect("the archive container keeps what it has seen on the member's volume",
-           {"name": "data", "mountPath": "/var/lib/conclave_volume"} in objects.containers()["archive"]["volumeMounts"])
+    expect("what the archive container has of the member's volume",
+           [mount for mount in objects.containers()["archive"]["volumeMounts"] if mount["name"] == "data"],
+           [{"name": "data", "mountPath": "/var/lib/conclave_volume", "subPath": "archive"}])
     member = objects.containers()["member"]
     expect("what the member has of the backups' secrets",
            ({mount["name"] for mount in member["volumeMounts"]} & {"identity", "archive-settings"}, member.get("envFrom")), (set(), None))

@@ -68,6 +68,8 @@ def members_back_up(site):
     expect("objects with plain keys", [key for key in site.bucket.keys() if b"written/" in site.bucket.objects.get(key, b"")], [])
     expect("an object is encrypted", any(b"age-encryption.org" in data for data in list(site.bucket.objects.values())))
     site.archive("--now")
+    wait("each archive container has written to its directory on the member's volume",
+         lambda: len(list(site.node.state.glob("volumes/*/archive/offsite-seen.json"))) == len(pods))
     print(site.archive("--verify", "--identity", "-", text=site.identity))
 
 
