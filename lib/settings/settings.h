@@ -161,14 +161,14 @@ int settings_expand_cluster(struct settings *s, struct settings_error *ret_error
 /* The same, with the TLS settings that follow from cluster.trust-dir. */
 int settings_expand_trust(struct settings *s, struct settings_error *ret_error);
 /* Cross-setting rules in etcd's order, and the defaults that depend on other settings. */
-int settings_check(struct settings *s, struct settings_error *ret_error);
+int settings_check(struct settings *s, char *const *env, struct settings_error *ret_error);
 /* Numbers that mean nothing here become the nearest that do, with a notice. After the defaults that
  * depend on other settings. */
 void settings_round(struct settings *s);
 /* settings_tls.c: rules, called by settings_check; the files of auto-tls, likewise; and, once the
  * data directory is ours, those files made and everything loaded as the daemons will: -EINVAL as
  * above. */
-int settings_check_tls(struct settings *s, struct settings_error *ret_error);
+int settings_check_tls(struct settings *s, char *const *env, struct settings_error *ret_error);
 /* Refuses a TLS port that admits more than the settings seem to say. `env` is that of the daemons. */
 int settings_check_tls_ports(const struct settings *s, char *const *env,
                              struct settings_error *ret_error);

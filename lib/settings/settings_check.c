@@ -456,7 +456,7 @@ static void derive(struct settings *s)
             xasprintf("%" PRIu64 "ms", MAX(30000, 10 * settings_u64(s, "election-timeout"))));
 }
 
-int settings_check(struct settings *s, struct settings_error *e)
+int settings_check(struct settings *s, char *const *env, struct settings_error *e)
 {
     static const char *const listens[] = {"listen-peer-urls", "listen-client-urls",
                                           "listen-client-http-urls", "listen-metrics-urls",
@@ -476,7 +476,7 @@ int settings_check(struct settings *s, struct settings_error *e)
         (r = check_limits(s, e)) < 0 || (r = check_standby(s, e)) < 0 ||
         (r = check_console_urls(s, e)) < 0 || (r = settings_check_auto_membership(s, e)) < 0)
         return r;
-    r = settings_check_tls(s, e);
+    r = settings_check_tls(s, env, e);
     if (r == 0)
         r = check_effects(s, e);
     if (r < 0)

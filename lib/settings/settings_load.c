@@ -285,7 +285,7 @@ static int load(struct settings *s, int argc, char *const *argv, char *const *en
     if (r < 0)
         return r;
     use_state_directory(s);
-    r = settings_check(s, ret_error);
+    r = settings_check(s, env, ret_error);
     /* The commands that only read the settings open no port, and may lack the unit's variables. */
     if (r < 0 || s->list_decides ||
         (*ret_action != SETTINGS_START && *ret_action != SETTINGS_CHECK))

@@ -114,7 +114,22 @@ static bool listens(const struct settings *s, const struct side *side)
            settings_bool(s, "standby");
 }
 
-static int check_side(struct settings *s, const struct side *side, struct settings_error *e)
+static bool has_variable(char *const *env, const char *prefix)
+{
+    for (; env != NULL && *env != NULL; env++)
+        if (starts_with(*env, prefix) && (*env)[strlen(prefix)] != '\0')
+            return true;
+    return false;
+}
+
+/* Each variable replaces only its own source, and both of the system's have the public CAs. */
+static bool chooses_cas(char *const *env)
+{
+    return has_variable(env, "SSL_CERT_FILE=") && has_variable(env, "SSL_CERT_DIR=");
+}
+
+static int check_side(struct settings *s, const struct side *side, char *const *env,
+                      struct settings_error *e)
 {
     bool is_secure_side = has_secure_url(s, side);
     bool serves = listens(s, side);
@@ -131,7 +146,7 @@ static int check_side(struct settings *s, const struct side *side, struct settin
                               "hostname=\"%s\")",
                               settings_text(s, side->allowed_cn),
                               settings_text(s, side->allowed_hostname));
-    if (r == 0 && settings_bool(s, side->auth) && !given(s, side->ca))
+    if (r == 0 && settings_bool(s, side->auth) && !given(s, side->ca) && !chooses_cas(env))
         settings_notice(
             s, true, "--%s without --%s: every CA that this system trusts may sign %s certificates",
             side->auth, side->ca, side->kind);
@@ -145,7 +160,7 @@ static int check_side(struct settings *s, const struct side *side, struct settin
     return r;
 }
 
-int settings_check_tls(struct settings *s, struct settings_error *e)
+int settings_check_tls(struct settings *s, char *const *env, struct settings_error *e)
 {
     CLEANUP(freep) char *why = NULL;
     int r = tls_check_suites(settings_text(s, "cipher-suites"), settings_text(s, "tls-min-version"),
@@ -158,7 +173,7 @@ int settings_check_tls(struct settings *s, struct settings_error *e)
                                                                            : "tls-min-version",
                                  e, "%s", why);
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(sides); i++)
-        r = check_side(s, &sides[i], e);
+        r = check_side(s, &sides[i], env, e);
     return r;
 }
 
@@ -190,20 +205,6 @@ static bool would_restrict(const struct settings *s, const struct side *side,
     return strcmp(settings_text(s, "tls-min-version"), "TLS1.3") != 0 &&
            (strcmp(name, "tls-min-version") == 0 ||
             (strcmp(name, "cipher-suites") == 0 && !given(s, name)));
-}
-
-static bool has_variable(char *const *env, const char *prefix)
-{
-    for (; env != NULL && *env != NULL; env++)
-        if (starts_with(*env, prefix) && (*env)[strlen(prefix)] != '\0')
-            return true;
-    return false;
-}
-
-/* Each variable replaces only its own source, and both of the system's have the public CAs. */
-static bool chooses_cas(char *const *env)
-{
-    return has_variable(env, "SSL_CERT_FILE=") && has_variable(env, "SSL_CERT_DIR=");
 }
 
 static int check_ports(const struct settings *s, const struct side *side, char *const *env,

@@ -61,6 +61,25 @@ Test(settings, the_table_is_consistent)
     }
 }
 
+Test(settings, warns_of_the_system_cas_only_if_they_count)
+{
+    char file[] = "SSL_CERT_FILE=ca.pem", dir[] = "SSL_CERT_DIR=cas";
+    char *envs[][3] = {{NULL}, {file, NULL}, {dir, NULL}, {file, dir, NULL}};
+
+    for (size_t i = 0; i < ARRAY_LEN(envs); i++) {
+        enum settings_action action = SETTINGS_START;
+        CLEANUP(freep) char *said = NULL;
+        struct settings_error error;
+        struct settings s;
+
+        cr_assert_eq(
+            load(&s, (const char *[]){"--client-cert-auth", NULL}, envs[i], &action, &error), 0);
+        said = notices_of(&s);
+        cr_expect_eq(strstr(said, "every CA that") != NULL, envs[i][1] == NULL, "%zu: %s", i, said);
+        settings_fini(&s);
+    }
+}
+
 Test(settings, defaults)
 {
     static const struct {
