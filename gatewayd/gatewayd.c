@@ -56,6 +56,8 @@ static void on_auth_changed(void *user)
         auth_cache_clear(gw->auth_cache);
     gw->auth_changes++;
     gw->login_changes += backend_auth_state(gw->backend)->enabled != gw->was_auth_enabled;
+    if (gw->was_auth_enabled && !backend_auth_state(gw->backend)->enabled)
+        token_gate_note_auth_off(gw->token_gate);
     gw->was_auth_enabled = backend_auth_state(gw->backend)->enabled;
     v2_gate_auth_changed(gw);
     json_gate_auth_changed(gw);

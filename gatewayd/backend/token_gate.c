@@ -191,6 +191,15 @@ static void mark_holders(struct token_gate *g, uint32_t user_crc, uint32_t token
     }
 }
 
+void token_gate_note_auth_off(struct token_gate *g)
+{
+    LIST_FOREACH(it, &g->holders) {
+        struct token_holder *h = LIST_ENTRY(it, struct token_holder, node);
+
+        h->may_be_revoked |= h->is_revocable;
+    }
+}
+
 void token_gate_note_logout(struct token_gate *g, uint32_t user_crc, uint32_t token_crc)
 {
     struct list revoked; /* A callback may add or forget other doubts. */

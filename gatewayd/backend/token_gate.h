@@ -59,6 +59,9 @@ void token_gate_forget(struct token_doubt *d);
 void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes token,
                      struct bytes stamp);
 void token_gate_release(struct token_holder *h);
+/* Disabling authentication revokes all simple tokens. No holder is called, because its stream needs
+ * no token until authentication is enabled again. */
+void token_gate_note_auth_off(struct token_gate *g);
 /* The CRC-32C of the only user who has lost tokens, or of the digest of the only revoked token. If
  * both are 0, any token may be revoked. */
 void token_gate_note_logout(struct token_gate *g, uint32_t user_crc, uint32_t token_crc);

@@ -458,6 +458,13 @@ static bool is_anonymous_write(const struct grpc_call *call)
            !etcd_request_reads(call->base.method, call->base.message);
 }
 
+/* This member has received the entry that enables auth, and the others may have applied it. */
+static bool may_need_root_by_now(const struct grpc_call *call)
+{
+    return backend_status(call->gw->backend)->enables_auth && call->stamp == NULL &&
+           needs_root_role(call);
+}
+
 static bool changes_members(const struct grpc_call *call)
 {
     const struct etcd_method *m = call->base.method;
@@ -501,7 +508,7 @@ static void on_resolved(struct grpc_call *call, int outcome)
     else if (call->confirmation != CONFIRM_NOTHING && needs_current_token(call) &&
              grpc_auth_awaits_read_index(call))
         return;
-    else if (is_anonymous_write(call) ||
+    else if (is_anonymous_write(call) || may_need_root_by_now(call) ||
              (changes_members(call) && member_change_needs_read_index(call->gw->backend)))
         ask_need(call, true);
     else if (call->base.method->auth == GRPC_AUTH_STORED ||

@@ -212,6 +212,7 @@ struct keep_alive {
     struct loop_timer *reminding; /* NULL until leases first wait behind a question */
     struct loop_timer *watchdog;  /* runs while keep-alives are pending */
     uint64_t asked_ms;
+    uint64_t asked_login_changes; /* gatewayd's count when the question was asked */
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     struct token_holder holder;
@@ -286,7 +287,7 @@ static void remind(void *user)
         loop_timer_stop(state->reminding);
         return;
     }
-    if (state->holder.may_be_revoked &&
+    if (state->stamp != NULL && state->holder.may_be_revoked &&
         (state->holder.is_revocable || state->call->auth_outcome == OUT_INVALID_AUTH_TOKEN))
         return;
     backlog_note(b, buf_bytes(&state->waiting));
@@ -409,6 +410,7 @@ static void ask(struct grpc_call *call)
     buf_append(&state->asked_ids, state->waiting.data, len);
     buf_clear(&state->asked_identity);
     buf_append_bytes(&state->asked_identity, identity_of(state));
+    state->asked_login_changes = call->gw->login_changes;
     buf_consume(&state->waiting, len);
     backlog_reset(&state->backlog);
     renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
@@ -439,6 +441,14 @@ static void requeue_asked(struct keep_alive *state)
     backlog_reset(&state->backlog);
 }
 
+/* A JWT stays suspect after a successful lookup, so only news since the question counts against it. */
+static bool must_check_token_again(const struct keep_alive *state)
+{
+    return state->asked_identity.len > 0 && state->holder.may_be_revoked &&
+           (state->holder.is_revocable ||
+            state->asked_login_changes != state->call->gw->login_changes);
+}
+
 static void on_renewed(struct renewal_share *share, int outcome, struct bytes answers)
 {
     struct keep_alive *state = CONTAINER_OF(share, struct keep_alive, asked);
@@ -460,8 +470,7 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
         start_watchdog(call);
         return;
     }
-    if (outcome == OUT_OK && state->asked_identity.len > 0 && state->holder.is_revocable &&
-        state->holder.may_be_revoked) {
+    if (outcome == OUT_OK && must_check_token_again(state)) {
         r = wire_reader(BYTES_EMPTY);
         requeue_asked(state);
     } else if (grpc_auth_is_stale(call, outcome, buf_bytes(&state->asked_identity))) {

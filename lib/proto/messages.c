@@ -65,6 +65,7 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u8(b, m->reaches_earlier_release);
     wire_put_u8(b, m->knows_of_earlier_release);
     wire_put_u8(b, m->reaches_0_3);
+    wire_put_u8(b, m->enables_auth);
     wire_put_u64(b, m->leader_changes);
     wire_put_u64(b, m->proposals_pending);
     wire_put_u64(b, m->proposals_failed);
@@ -100,6 +101,7 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->reaches_earlier_release = get_bool(&r);
     ret->knows_of_earlier_release = get_bool(&r);
     ret->reaches_0_3 = get_bool(&r);
+    ret->enables_auth = get_bool(&r);
     ret->leader_changes = wire_get_u64(&r);
     ret->proposals_pending = wire_get_u64(&r);
     ret->proposals_failed = wire_get_u64(&r);

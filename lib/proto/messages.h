@@ -174,7 +174,8 @@ struct proto_raft_status {
     bool reaches_earlier_release;  /* A member that is connected now runs 0.2.0 or earlier. */
     bool knows_of_earlier_release; /* Likewise, but it may be down, or reach only other members. */
     bool reaches_0_3;              /* A member that is connected now runs 0.3.0 or earlier. */
-    uint64_t leader_changes;       /* seen by this process */
+    bool enables_auth; /* The log has an AUTH_ENABLE that is not applied, and may be committed. */
+    uint64_t leader_changes; /* seen by this process */
     uint64_t proposals_pending;
     uint64_t proposals_failed; /* since start, as the next */
     uint64_t read_indexes_failed;

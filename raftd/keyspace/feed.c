@@ -44,6 +44,10 @@ struct feed {
     uint64_t sent_index; /* of the last entry sent over this link */
     uint64_t auth_index,
         searched_index; /* of feed_auth_index: its result, and how far it has looked */
+    struct {
+        uint64_t index;                         /* of the last AUTH_ENABLE in the log */
+        uint64_t searched_index, searched_term; /* the log's last entry at the last search */
+    } enable;
     struct list conf_pending;
     struct commit_time commit_time;
     bool cluster_version_seen;
@@ -296,6 +300,30 @@ uint64_t feed_auth_index(struct feed *f, uint64_t index)
         f->searched_index = i;
     }
     return MIN(f->auth_index, index);
+}
+
+bool feed_enables_auth(struct feed *f)
+{
+    const struct raft *raft = consensus_raft(f->args.consensus);
+    uint64_t last_index = state_now(f).last_index;
+    raft_term term;
+
+    if (raft_log_term(raft, f->enable.searched_index, &term) != 0 ||
+        term != f->enable.searched_term) /* A leader has replaced the end of the log. */
+        f->enable.index = f->enable.searched_index = 0;
+    for (uint64_t i = last_index; i > MAX(f->enable.searched_index, f->applied_index); i--) {
+        const struct raft_entry *e = raft_log_entry(raft, i);
+        struct proto_payload payload;
+
+        if (e == NULL)
+            break;
+        if (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
+            payload.kind == PROTO_KIND_AUTH_ENABLE)
+            f->enable.index = MAX(f->enable.index, i);
+    }
+    if (raft_log_term(raft, last_index, &f->enable.searched_term) == 0)
+        f->enable.searched_index = last_index;
+    return f->enable.index > f->applied_index;
 }
 
 uint64_t feed_applied_index(const struct feed *f)

@@ -91,6 +91,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);
     ret->knows_of_earlier_release = states_knows_of_earlier_release(ro->args.states);
     ret->reaches_0_3 = states_reaches_0_3(ro->args.states);
+    ret->enables_auth = feed_enables_auth(ro->args.feed);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -135,6 +136,7 @@ bool role_push(struct role *ro, bool grant)
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
         told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
         told->reaches_0_3 == states_reaches_0_3(ro->args.states) &&
+        told->enables_auth == feed_enables_auth(ro->args.feed) &&
         told->has_incarnation == identity_has_incarnation(ro->args.identity) &&
         memcmp(told->marks, now.marks, sizeof(now.marks)) == 0 && grant == ro->granted)
         return false;

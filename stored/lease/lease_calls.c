@@ -307,8 +307,9 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     if (item->op == OP_TTL)
         return lease_proof_is_current(leases, call->round);
     is_renewed = renew(leases, l);
-    /* An entry that is not applied may have revoked the caller's password or permission. */
-    if (kv_auth_store(kv_of(leases))->enabled && !lease_proof_has_current_auth(leases, call->round))
+    /* An entry that is not applied may have revoked the caller's access. */
+    if ((kv_auth_store(kv_of(leases))->enabled || leases->role.enables_auth) &&
+        !lease_proof_has_current_auth(leases, call->round))
         return false;
     return lease_proof_covers(leases, call->round, call->arrived_ms, l) && is_renewed;
 }

@@ -50,6 +50,7 @@ void lease_host_get_role(const struct stored_leases *leases, struct lease_role *
     ret->leads = role->state == PROTO_RAFT_LEADER && role->member_state != MEMBER_JOINING;
     ret->has_leader = role->leader_id != 0;
     ret->all_upgraded = role->all_upgraded;
+    ret->enables_auth = role->enables_auth;
 }
 
 struct kv *lease_host_kv(const struct stored_leases *leases)

@@ -21,6 +21,7 @@ struct lease_role {
     bool leads, has_leader;
     bool all_upgraded; /* Every possible successor adds LEADER_LEASE_MS. */
     bool sole_voter;   /* Reads need no read index. */
+    bool enables_auth; /* An entry that is not applied yet may have done so. */
     uint64_t election_ms;
     struct kv_header header;
 };

@@ -83,11 +83,9 @@ static int decode_permission(struct bytes message, struct auth_permission_args *
 
 /* ---- entries ---- */
 
-/* A member that has restarted may lack the token, which can then be any user's. */
-static void note_logout(struct kv *kv, const uint8_t *digest, uint64_t index)
+/* NULL stands for a token of any user. A member that has restarted may lack the token. */
+static void note_logout(struct kv *kv, const struct auth_token *token, uint64_t index)
 {
-    const struct auth_token *token = auth_tokens_find_digest(&kv->auth_tokens, digest);
-
     for (size_t i = 0; i < kv->auth.user_count; i++)
         if (token == NULL || bytes_eq(auth_token_user(token), buf_bytes(&kv->auth.users[i].name)))
             kv->auth.users[i].logout_index = index;
@@ -108,7 +106,7 @@ static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint6
         auth_tokens_end_up_to(&kv->auth_tokens, index, last);
     for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES) {
         if (is_logout)
-            note_logout(kv, digests.data + at, index);
+            note_logout(kv, auth_tokens_find_digest(&kv->auth_tokens, digests.data + at), index);
         auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
     }
     kv->auth_tokens.logout_count += is_logout;
@@ -272,6 +270,8 @@ int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t ind
     outcome = is_token ? apply_token(kv, &payload, index) : apply_change(kv, &payload, &changed);
     if (outcome != OUT_OK)
         return outcome;
+    if (payload.kind == PROTO_KIND_AUTH_DISABLE)
+        note_logout(kv, NULL, index);
     if (changed) {
         wire_put_u16(&kv->auth_ops, (uint16_t)payload.kind);
         wire_put_bytes(&kv->auth_ops, payload.body);

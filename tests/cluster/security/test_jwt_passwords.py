@@ -6,6 +6,7 @@ import http.client
 import json
 import pathlib
 import shutil
+import signal
 
 import grpc
 
@@ -13,7 +14,7 @@ from tests.cluster.security.test_lagging import FLAGS, lagging, outcome, start, 
 from tests.cluster.shared.auth import BAD_TOKEN, login
 from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.snapshots import restore
-from tests.lib import Cluster, Target, expect, options, pb, released_build, until
+from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, until
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, rng
 from tests.lib.wire.protobuf import msg
 from tests.parity.test_tokens import jwt
@@ -195,6 +196,36 @@ def test_jwt_ends_with_a_password_that_arrives_in_a_snapshot():
         until("the new token is accepted", lambda: ask(follower, kept) == OK)
         for token in tokens:
             expect_refused(follower, token)
+
+
+@options(network=True, not_on_etcd=NOT_ON_ETCD)
+def test_jwt_renews_no_lease_while_its_password_arrives_in_a_snapshot():
+    """gatewayd finds the keep-alive before the news of the snapshot, so it takes the caller from its cache."""
+    with with_boss(3, "--snapshot-count=10", "--snapshot-catchup-entries=5") as (cluster, root):
+        follower, leader = cluster.followers()[0], cluster.wait_leader()
+        body, headers = json.dumps({"ID": root.grant(600)}), {"Authorization": token_of(follower)}
+        with contextlib.closing(http.client.HTTPConnection(follower.address, timeout=30)) as c:
+            c.request("POST", "/v3/lease/keepalive", body, headers)
+            expect("the keep-alive before", b'"TTL"' in c.getresponse().read())
+            cluster.links.cut(follower)
+            follower.kill("raftd")  # Otherwise TCP delivers the entries after the cut, and no snapshot is needed.
+            change(root, CHANGES["password"])
+            index = leader.status().raftIndex
+
+            def has_dropped_the_change():
+                root.put("k", "v")
+                return leader.raft_log_start() > index
+            until("the leader has shortened its log", has_dropped_the_change)
+            follower.signal("gatewayd", signal.SIGSTOP)
+            try:
+                c.request("POST", "/v3/lease/keepalive", body, headers)
+                cluster.links.heal()
+                until("the snapshot has arrived", lambda: "received the state at index" in follower.log())
+                hold("stored activates the snapshot", 0.5)
+            finally:
+                follower.signal("gatewayd", signal.SIGCONT)
+            response = c.getresponse().read()
+            expect(f"the keep-alive is refused: {response}", b"invalid auth token" in response)
 
 
 @options(needs=["install", "released:0.3.0"], not_on_etcd=NOT_ON_ETCD)

@@ -16,7 +16,7 @@ from tests.cluster.shared.admin_socket import admin, give_socket
 from tests.cluster.shared.auth import BAD_TOKEN, DENIED, EMPTY, READWRITE, login
 from tests.cluster.shared.backups import must
 from tests.cluster.shared.v2 import NOBODY, User
-from tests.lib import Cluster, Target, expect, options, pb, released_build, until
+from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, until
 from tests.lib.client import ROOT
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, MAINT, OK, Caller, auth, outcome_of, rng
 from tests.lib.wire.protobuf import fields_of, msg
@@ -194,6 +194,59 @@ def test_a_revoked_token_renews_no_lease(changes):
         with contextlib.suppress(grpc.RpcError):
             expect("the responses", list(stream), [])
         expect("the keep-alive", outcome_of(stream), BAD_TOKEN)
+
+
+def test_a_token_from_before_auth_was_disabled_renews_no_lease():
+    with secured() as (follower, root, app):
+        lease = root.grant(600)
+        app.must(LEASE + "LeaseTimeToLive", msg((1, lease)))
+        with lagging(follower, app), Caller(follower.cluster.wait_leader()) as nobody:
+            root.call("Auth/AuthDisable")
+            nobody.must(auth("AuthEnable"), b"")
+            renewal = start_stream(app, LEASE + "LeaseKeepAlive", msg((1, lease)))
+        with contextlib.suppress(grpc.RpcError):
+            expect("the responses", list(renewal), [])
+        expect(f"the outcome {outcome_of(renewal)}", outcome_of(renewal) in (BAD_TOKEN, EMPTY))
+
+
+def test_a_keep_alive_stream_outlasts_auth_disable():
+    with secured() as (_, root, app):
+        lease, requests = root.grant(600), queue.Queue()
+        stream = app.channel.stream_stream(LEASE + "LeaseKeepAlive")(iter(requests.get, None), metadata=app.metadata, timeout=60)
+        requests.put(msg((1, lease)))
+        next(stream)
+        root.call("Auth/AuthDisable")
+        requests.put(msg((1, lease)))
+        requests.put(None)
+        expect("the TTLs", [fields_of(response)[3] for response in stream], [[600]])
+
+
+@options(cases=["leader", "follower"])
+def test_a_member_that_cannot_write_auth_enable_serves_no_anonymous_caller(role):
+    """The member has the entry in memory, and the other two commit it."""
+    with Cluster(3, ["--bcrypt-cost=4", "--election-timeout=10000"], disks=True) as cluster:
+        follower, other = cluster.start().followers()
+        member = follower if role == "follower" else cluster.leader()
+        with other.client() as client, Caller(member) as nobody:
+            client.call("Auth/UserAdd", msg((1, ROOT[0]), (2, ROOT[1])))
+            client.call("Auth/UserGrantRole", msg((1, ROOT[0]), (2, "root")))
+            lease = client.grant(600)
+            nobody.must(KV + "Range", rng("k"))
+            nobody.first_of_stream(LEASE + "LeaseKeepAlive", msg((1, lease)))
+            member.disk.hang()
+            client.call("Auth/AuthEnable")
+            cluster.user = ROOT
+            until("a sync hangs", lambda: member.disk.delayed)
+            calls = {"keep-alive": start_stream(nobody, LEASE + "LeaseKeepAlive", msg((1, lease))),
+                     "snapshot": start_stream(nobody, MAINT + "Snapshot", b""),
+                     "hash": start(nobody, MAINT + "HashKV", b""),
+                     "defragmentation": start(nobody, MAINT + "Defragment", b"")}
+            hold("the member could respond", 1)
+            member.disk.heal()
+            for name in "keep-alive", "snapshot":
+                with contextlib.suppress(grpc.RpcError):
+                    expect(f"the responses to the {name}", len(list(calls[name])), 0)
+            expect("the outcomes", {name: outcome(call) for name, call in calls.items()}, dict.fromkeys(calls, EMPTY))
 
 
 def test_only_the_admin_socket_is_root_without_a_quorum():
