@@ -342,6 +342,13 @@ static bool is_keyspace_safe(void *user, uint64_t leader)
            snap_receiver_has_keyspace_of(r->snap_receiver, leader);
 }
 
+static bool has_source(void *user)
+{
+    const struct raftd *r = user;
+
+    return refetch_has_source(r->refetch);
+}
+
 static void make_replication(struct raftd *r)
 {
     r->leader_guard = leader_guard_new(&(struct leader_guard_args){
@@ -353,6 +360,7 @@ static void make_replication(struct raftd *r)
         .hashes = r->hashes,
         .stored = r->stored,
         .is_keyspace_safe = is_keyspace_safe,
+        .has_source = has_source,
         .user = r,
     });
     r->messenger = messenger_new(&(struct messenger_args){

@@ -61,7 +61,7 @@ static void send_now(struct raftd *r, const struct raft_msg *m)
 
     if (first_index != 0) /* The next probe then leads to a snapshot. */
         retention_drop_before(r->retention, first_index);
-    else
+    if (first_index == 0 || m->type != RAFT_MSG_APPEND)
         messenger_send(r->messenger, m);
 }
 

@@ -389,15 +389,18 @@ raft_index fork_find_blind_join(const struct fork_claim *own, const struct fork_
 }
 
 raft_index fork_avoid_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
-                                 const struct raft_msg *append)
+                                 raft_index join)
 {
-    const struct fork_term *t = find_term(theirs, append->log_term);
+    const struct fork_term *t;
     struct raft_status status;
     raft_index beyond;
+    raft_term term;
 
     fork_log_get_status(log, &status);
-    if (append->log_index >= status.first_index || t == NULL || t->sample.index == 0 ||
-        append->log_index > end_of_term(theirs, t))
+    if (join >= status.first_index || fork_log_term(log, join, &term) != 0)
+        return 0;
+    t = find_term(theirs, term);
+    if (t == NULL || t->sample.index == 0)
         return 0;
     beyond = end_of_term(theirs, t) + 2; /* A log still knows the term before its first entry. */
     return beyond <= status.commit_index ? beyond : 0;

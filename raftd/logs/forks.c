@@ -163,16 +163,6 @@ void forks_on_committed(struct forks *f, struct raft_entry *const *entries, size
             inherit_proofs(f, o);
 }
 
-void forks_on_snapshot(struct forks *f, uint64_t leader, bool may_be_other_history)
-{
-    for (struct other *o = f->others; o != f->others + f->count; o++) {
-        if (may_be_other_history)
-            proof_withdraw(&o->proof);
-        if (o->id == leader)
-            o->proof.needed = 0;
-    }
-}
-
 void forks_refresh(struct forks *f)
 {
     const struct fork_log log = own_log(f);
@@ -276,6 +266,19 @@ void forks_on_up(struct forks *f, uint64_t id)
         *o = (struct other){.id = id};
     }
     tell(f, o, PEER_LANE_MAIN);
+}
+
+void forks_on_snapshot(struct forks *f, uint64_t leader, bool may_be_other_history)
+{
+    for (struct other *o = f->others; o != f->others + f->count; o++) {
+        if (may_be_other_history)
+            proof_withdraw(&o->proof);
+        if (o->id == leader)
+            o->proof.needed = 0;
+    }
+    /* If this member crashes during the activation, its log has no entries left to prove its new end. */
+    for (struct other *o = f->others; o != f->others + f->count; o++)
+        tell(f, o, PEER_LANE_MAIN);
 }
 
 /* ---- hearing ---- */
@@ -443,12 +446,14 @@ uint64_t forks_find_blind_join(const struct forks *f, uint64_t id)
 
 uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m)
 {
-    const struct other *o = m->type == RAFT_MSG_APPEND ? find_other(f, m->to) : NULL;
+    bool is_leading = m->type == RAFT_MSG_APPEND || m->type == RAFT_MSG_HEARTBEAT;
+    const struct other *o = is_leading ? find_other(f, m->to) : NULL;
     const struct fork_log log = own_log(f);
 
-    return o != NULL && !vouches_is_given(f->vouches, o->id)
-               ? fork_avoid_blind_join(&log, &o->claim, m)
-               : 0;
+    if (o == NULL || o->blind_join == 0 ||
+        (vouches_is_given(f->vouches, o->id) && o->proof.is_current))
+        return 0;
+    return fork_avoid_blind_join(&log, &o->claim, o->blind_join);
 }
 
 /* ---- stopping ---- */

@@ -50,7 +50,8 @@ bool forks_may_lack_own_writes(const struct forks *f, uint64_t id);
 bool forks_owes_proof(const struct forks *f, uint64_t id);
 /* fork_find_blind_join, unless that member vouches for this one and has given that proof. */
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
-/* fork_avoid_blind_join, for any message and unless this member vouches for its receiver. */
+/* fork_avoid_blind_join for the receiver of a leader's message, unless this member vouches for it and has
+ * the proof. Heartbeats count too, because a follower that ignores them is sent no entries. */
 uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);

@@ -151,6 +151,21 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
 
 /* ---- fetching ---- */
 
+static bool is_source(const struct refetch *f, const struct raftd_member *m)
+{
+    return !m->removed && m->id != f->args.self->member_id &&
+           condition_of(f->args.condition, m->id) == CONDITION_HEALTHY &&
+           hashes_may_be_source(f->args.hashes, m->id);
+}
+
+bool refetch_has_source(const struct refetch *f)
+{
+    for (size_t i = 0; i < f->args.members->count; i++)
+        if (is_source(f, &f->args.members->list[i]))
+            return true;
+    return false;
+}
+
 /* Returns 0 after saying why there is none. Attempts go to the healthy members in turn. */
 static uint64_t choose_source(struct refetch *f)
 {
@@ -162,8 +177,7 @@ static uint64_t choose_source(struct refetch *f)
 
         if (m->removed)
             continue;
-        if (condition_of(f->args.condition, m->id) == CONDITION_HEALTHY &&
-            hashes_may_be_source(f->args.hashes, m->id))
+        if (is_source(f, m))
             healthy[count++] = m->id;
         outdated += peers_is_up(f->args.peers, m->id) && !peers_knows_repair(f->args.peers, m->id);
     }

@@ -52,6 +52,8 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello);
 
 int refetch_on_fetch(struct refetch *f, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
 void refetch_tick(struct refetch *f);
+/* Whether another member has a keyspace that a repair could fetch. */
+bool refetch_has_source(const struct refetch *f);
 void refetch_metrics(const struct refetch *f, struct buf *b);
 
 #endif

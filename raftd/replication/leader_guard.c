@@ -25,12 +25,15 @@
 enum {
     FAILURE_LOG_MS = 10000,
     PROOF_WAIT_MS = 3000, /* Claims and hashes come once a second. */
+    /* If the quorum needs this member, each leader soon steps down. The wait has to outlast that. */
+    WAIT_OUTLASTS_ELECTIONS = 4,
 };
 
 struct leader_guard {
     struct leader_guard_args args;
-    uint64_t join_index, replace_at_ms; /* of the blind join that this member has last refused */
-    struct log_pace failure_pace;
+    /* Of the blind join that this member has last refused. */
+    uint64_t join_index, refused_ms, replace_at_ms;
+    struct log_pace failure_pace, source_pace;
 };
 
 struct leader_guard *leader_guard_new(const struct leader_guard_args *args)
@@ -70,7 +73,9 @@ static int refuse_blind_join(struct leader_guard *g, uint64_t leader)
 {
     uint64_t index = forks_find_blind_join(g->args.forks, leader);
     uint64_t now = self_now_ms(g->args.self);
-    bool is_due = index == g->join_index && now >= g->replace_at_ms;
+    uint64_t pause_max_ms =
+        PROOF_WAIT_MS + (uint64_t)WAIT_OUTLASTS_ELECTIONS * g->args.self->conf->election_ms;
+    bool has_source;
     int e;
 
     if (index == 0 || hashes_confirmed_index(g->args.hashes) >= index ||
@@ -78,10 +83,19 @@ static int refuse_blind_join(struct leader_guard *g, uint64_t leader)
         g->join_index = 0;
         return 0;
     }
-    if (is_due || index != g->join_index)
+    has_source = g->args.has_source(g->args.user);
+    if (!has_source && index == g->join_index &&
+        log_pace_every(&g->source_pace, FAILURE_LOG_MS, now, NULL))
+        log_warn("this member does not follow the leader, which may lack some of its writes, "
+                 "until another member has a healthy keyspace");
+    if (!has_source || index != g->join_index || now - g->refused_ms > pause_max_ms)
         g->replace_at_ms = now + PROOF_WAIT_MS;
     g->join_index = index;
-    e = is_due ? replace_keyspace(g) : 0;
+    g->refused_ms = now;
+    if (now < g->replace_at_ms)
+        return -EAGAIN;
+    g->replace_at_ms = now + PROOF_WAIT_MS;
+    e = replace_keyspace(g);
     return e != 0 ? e : -EAGAIN;
 }
 

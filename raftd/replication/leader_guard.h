@@ -28,6 +28,7 @@ struct leader_guard_args {
     struct stored_link *stored;
     /* Whether the keyspace is that member's, or is replaced or compared before it serves. */
     bool (*is_keyspace_safe)(void *user, uint64_t leader);
+    bool (*has_source)(void *user); /* Whether a repair could fetch another member's keyspace. */
     void *user;
 };
 

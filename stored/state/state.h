@@ -53,7 +53,7 @@ const char *stored_state_corruption(const struct stored_state *state);
 /* Makes the finding durable, in the file db/CORRUPT. A failure is logged. */
 void stored_state_mark_corrupt(struct stored_state *state);
 /* Sets the corrupt keyspace aside and activates the staged one. With a reason in `why_keep` or in
- * db/KEEP, no later repair replaces it. Returns 0 or a negative errno. */
+ * db/KEEP, it becomes a db.kept-* instead of a db.corrupt*. Returns 0 or a negative errno. */
 int stored_state_replace_corrupt(struct stored_state *state, struct bytes why_keep);
 
 /* Compares raftd's ids with the file db.id, or writes that file the first time. A mismatch or a

@@ -15,6 +15,7 @@ from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, has_mark, leave_behind
 from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
+from tests.degradation.test_locks import without_stored
 from tests.lib import Cluster, RpcError, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 from tests.lib.load import Load
@@ -23,6 +24,7 @@ from tests.lib.wire.protobuf import msg
 NOT_ETCD = "etcd does not detect a rollback"
 NO_CAMPAIGN = ["--election-timeout=50000", "--initial-election-tick-advance=false"]
 READY = "ready to serve"
+BLIND_JOIN = "meets the leader's only at the compacted entry"
 LOST_WRITES = 10
 COMPACTS_SOON = [*SHORT_LOG, "--checkpoint-interval=100ms"]
 LEASE = str(int.from_bytes(b"lease-id", "little"))
@@ -281,6 +283,26 @@ def test_crash_under_load_leaves_no_copy(case: str) -> None:
 
 
 @options(not_on_etcd=NOT_ETCD)
+def test_crash_during_an_activation_leaves_no_copy() -> None:
+    """The member returns with a log that has no entries, and has never acknowledged the snapshot."""
+    with Cluster(3, COMPACTS_SOON) as cluster:
+        cluster.start()
+        leader, (other, member) = cluster.leader(), cluster.followers()
+        for attempt in range(4):  # The crash may come too late.
+            member.stop()
+            for each in (leader, other):
+                compact_beyond(each, each.status().raftIndex + 10)
+            mark = member.log_mark()
+            member.launch()
+            until("the activation begins", lambda m=mark: has_mark(member, "db.old") or COPIED in member.log(m), pause_s=0)
+            member.crash()
+            write(leader, f"later-{attempt}")
+            member.start()
+            holds(member, f"later-{attempt}")
+        expect("what it has kept", glob.glob(member.data_dir + "/member/*.kept-*"), [])
+
+
+@options(not_on_etcd=NOT_ETCD)
 def test_logs_that_meet_at_the_last_compacted_entry() -> None:
     with rollback() as (leader, follower, newest):
         for _ in range(3 * LOST_WRITES):
@@ -295,6 +317,7 @@ def test_logs_that_meet_at_the_last_compacted_entry() -> None:
         follower.start()
         newest.start()
         holds(newest, "lost", False)
+        newest.expect_not_logged(BLIND_JOIN)  # A snapshot needs no repair.
         expect_kept(newest, "lost")
 
 
@@ -315,9 +338,9 @@ def test_log_that_ends_with_a_snapshot() -> None:
         expect_kept(newest, "lost")
 
 
-@options(not_on_etcd=NOT_ETCD)
-def test_blind_join_of_one_history() -> None:
-    """The quorum needs the member that replaces its keyspace."""
+@contextlib.contextmanager
+def blind_join_of_one_history() -> Iterator[tuple[Member, Member, Member]]:
+    """Yields the running leader, a stopped follower, and a stopped member whose log ends with a snapshot."""
     with Cluster(3, COMPACTS_SOON) as cluster:
         cluster.start()
         leader, (absent, member) = cluster.leader(), cluster.followers()
@@ -330,11 +353,31 @@ def test_blind_join_of_one_history() -> None:
         member.stop()
         write(leader, "ahead")  # Equal hashes before the election would prove the history.
         absent.stop()
+        yield leader, absent, member
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_blind_join_of_one_history() -> None:
+    """The quorum needs the member that replaces its keyspace."""
+    with blind_join_of_one_history() as (leader, _, member):
         begin_a_term(member, leader)
-        member.wait_log("meets the leader's only at the compacted entry", member.start_mark())
+        member.wait_log(BLIND_JOIN, member.start_mark())
         write(member, "new")
         holds(member, "ahead")
         expect("the new keyspace is marked", has_mark(member, "db/KEEP"), False)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_blind_join_leaves_the_last_usable_keyspace() -> None:
+    with blind_join_of_one_history() as (leader, follower, member):
+        begin_a_term(follower, leader)
+        with without_stored(follower), without_stored(leader):
+            member.launch()
+            member.wait_log("takes part at term", member.start_mark())
+            throughout("the keyspace stays usable", lambda: not has_mark(member, "db/CORRUPT"), 5)
+            member.wait_log("until another member has a healthy keyspace", member.start_mark())
+        write(member, "new")
+        holds(member, "ahead")
 
 
 def wait_connected(member: Member, to: Member, is_connected: bool) -> None:
