@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
@@ -29,6 +30,7 @@ struct peer_hashes {
     bool is_outvoted; /* That verdict stands even if the majority's members become copies later. */
     /* The newest index with equal hashes, or if `differs` the first with different ones. */
     uint64_t compared_index;
+    uint64_t received_ms, compared_ms; /* when the newest hash came, and the newest compared one */
     struct proto_contents contents;
     struct proto_fingerprint fingerprint;
 };
@@ -215,6 +217,7 @@ static void compare_hashes(struct hashes *h)
             continue;
         differs = hash != h->peer_hashes[i].hash;
         h->hash_agreed = h->hash_agreed || !differs;
+        h->peer_hashes[i].compared_ms = h->peer_hashes[i].received_ms;
         if (!differs || !h->peer_hashes[i].differs)
             h->peer_hashes[i].compared_index = h->peer_hashes[i].index;
         if (differs == h->peer_hashes[i].differs)
@@ -370,6 +373,7 @@ void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
     h->peer_hashes[i].fingerprint = m->fingerprint;
     h->peer_hashes[i].is_copy = m->is_copy;
     h->peer_hashes[i].pending = true;
+    h->peer_hashes[i].received_ms = clock_monotonic_ms();
     compare_hashes(h);
     judge_fingerprints(h);
 }
@@ -432,6 +436,22 @@ uint64_t hashes_confirmed_index(const struct hashes *h)
             best = index;
     }
     return best;
+}
+
+bool hashes_is_confirmed_since(const struct hashes *h, uint64_t index, uint64_t since_ms)
+{
+    size_t voters = 0, same = 0;
+
+    for (size_t i = 0; i < h->args.members->count; i++) {
+        const struct raftd_member *m = &h->args.members->list[i];
+
+        if (!raftd_member_is_voter(m))
+            continue;
+        voters++;
+        same += m->id == h->args.self->member_id || (hashes_chain_agrees(h, m->id, index - 1) &&
+                                                     find_peer(h, m->id)->compared_ms >= since_ms);
+    }
+    return h->applied_index >= index && same * 2 > voters;
 }
 
 bool hashes_is_copy(const struct hashes *h, uint64_t id)

@@ -48,6 +48,8 @@ void hashes_reset(struct hashes *h);
 
 /* The index up to which more than half of the voters are known to have this member's chain; 0: none. */
 uint64_t hashes_confirmed_index(const struct hashes *h);
+/* Whether that holds up to `index` by the hashes alone that have come since that time. */
+bool hashes_is_confirmed_since(const struct hashes *h, uint64_t index, uint64_t since_ms);
 /* Whether any member, this one included, has reported such a copy. */
 bool hashes_is_copy(const struct hashes *h, uint64_t id);
 /* Whether a member's chain was last compared after that index, and was equal to this member's. */

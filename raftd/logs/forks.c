@@ -16,6 +16,7 @@
 #include "lib/log/log.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/fs/atomic_file.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
@@ -51,6 +52,7 @@ struct other {
     struct proof proof;
     struct buf records;            /* struct proof_record, of its last claim on the main lane */
     uint64_t connection, heard_ms; /* likewise */
+    uint64_t gap_ended_ms;
 };
 
 struct forks {
@@ -362,8 +364,10 @@ static bool take_records(const struct forks *f, struct other *o, uint64_t connec
     uint64_t now = self_now_ms(f->args.self);
     bool has_gap = connection != o->connection || now - o->heard_ms >= VOUCHES_SILENCE_MS;
 
-    if (has_gap)
+    if (has_gap) {
         proof_note_gap(&o->proof);
+        o->gap_ended_ms = clock_monotonic_ms();
+    }
     o->connection = connection;
     o->heard_ms = now;
     buf_clear(&o->records);
@@ -433,6 +437,13 @@ bool forks_owes_proof(const struct forks *f, uint64_t id)
     const struct other *o = find_other(f, id);
 
     return o != NULL && proof_is_owed(&o->proof);
+}
+
+uint64_t forks_in_contact_since_ms(const struct forks *f, uint64_t id)
+{
+    const struct other *o = find_other(f, id);
+
+    return o != NULL ? o->gap_ended_ms : UINT64_MAX;
 }
 
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id)

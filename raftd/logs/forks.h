@@ -48,6 +48,8 @@ bool forks_refuses(const struct forks *f, uint64_t id);
 bool forks_may_lack_own_writes(const struct forks *f, uint64_t id);
 /* Whether that member makes claims, but has not proven that it has this member's committed entries. */
 bool forks_owes_proof(const struct forks *f, uint64_t id);
+/* Before this time, the disks of that member and of others may have been rolled back unnoticed. */
+uint64_t forks_in_contact_since_ms(const struct forks *f, uint64_t id);
 /* fork_find_blind_join, unless that member vouches for this one and has given that proof. */
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
 /* fork_avoid_blind_join for the receiver of a leader's message, unless this member vouches for it and has

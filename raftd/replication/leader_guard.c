@@ -78,7 +78,9 @@ static int refuse_blind_join(struct leader_guard *g, uint64_t leader)
     bool has_source;
     int e;
 
-    if (index == 0 || hashes_confirmed_index(g->args.hashes) >= index ||
+    if (index == 0 ||
+        hashes_is_confirmed_since(g->args.hashes, index,
+                                  forks_in_contact_since_ms(g->args.forks, leader)) ||
         g->args.is_keyspace_safe(g->args.user, leader)) {
         g->join_index = 0;
         return 0;

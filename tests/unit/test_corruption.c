@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/differences.h"
@@ -146,6 +147,34 @@ Test(corruption, the_only_voter_has_not_diverged_from_a_learner)
     hashes_tick(h);
     cr_assert_not(hashes_forbid_reads(h));
     cr_assert_eq(hashes_confirmed_index(h), INDEX, "learners have no vote");
+    hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
+Test(corruption, only_recent_hashes_confirm_a_chain_since_a_time)
+{
+    struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}};
+    const struct raftd_members members = {list, ARRAY_LEN(list)};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h =
+        hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
+    uint64_t gap_ms;
+
+    hashes_note_chain(h, INDEX, 'A');
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
+    cr_assert(hashes_is_confirmed_since(h, INDEX, 0));
+    for (gap_ms = clock_monotonic_ms() + 1; clock_monotonic_ms() < gap_ms;)
+        continue;
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX + 1, .chain_hash = 'B'});
+    cr_assert_not(hashes_is_confirmed_since(h, INDEX, gap_ms), "a later index cannot be compared");
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
+    cr_assert(hashes_is_confirmed_since(h, INDEX, gap_ms));
+    cr_assert_not(hashes_is_confirmed_since(h, INDEX + 1, gap_ms));
     hashes_free(h);
     differences_free(d);
     cr_assert_eq(rmdir(dir), 0);
