@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "proxyd/upstream/incarnation.h"
+#include "lib/client/incarnation.h"
 
 struct http_client;
 struct probe;

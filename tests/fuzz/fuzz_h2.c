@@ -13,7 +13,7 @@
 #include "lib/http/h2_frame.h"
 #include "lib/http/http_client.h"
 #include "lib/http/http_server.h"
-#include "proxyd/upstream/incarnation.h"
+#include "lib/client/incarnation.h"
 #include "tests/fuzz/fuzz_socket.h"
 
 enum part { FRAMES, REQUESTS, RESPONSES };

@@ -1,5 +1,5 @@
 /* See incarnation.h. A client port reports "NUMBER;MARKS", and a peer port has a field for each. */
-#include "proxyd/upstream/incarnation.h"
+#include "lib/client/incarnation.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -9,7 +9,6 @@
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "proxyd/upstream/peek.h"
 
 static bool has_mark(const struct marks *m, uint64_t mark)
 {
@@ -84,23 +83,32 @@ bool incarnation_is_pending(const struct http_call *call)
                     BYTES_LIT(SERVER_INCARNATION_PENDING));
 }
 
-struct incarnation incarnation_of_response(const struct http_call *call)
+static struct incarnation parse(struct bytes field, struct bytes marks)
 {
-    struct bytes field = http_call_header(call, SERVER_INCARNATION_FIELD);
-    struct bytes marks = peek_after(field, ";");
-    CLEANUP(freep) char *number = NULL;
+    CLEANUP(freep) char *text = copy_of(field);
+    const char *separator = strchr(text, ';');
     struct incarnation result = {0};
 
-    if (field.len == 0 || incarnation_is_pending(call))
+    if (field.len == 0 || bytes_eq(field, BYTES_LIT(SERVER_INCARNATION_PENDING)))
         return result;
-    if (marks.len == 0)
-        marks = http_call_header(call, "x-conclave-marks");
-    number = copy_of(field);
+    if (separator != NULL && separator[1] != '\0')
+        marks = bytes_str(separator + 1);
     result.is_known = true;
-    result.number = strtoull(number, NULL, 16);
+    result.number = strtoull(text, NULL, 16);
     result.marks = marks_parse(marks);
     result.awaits_marks = marks.len != 0 && !marks_are_known(&result.marks);
     return result;
+}
+
+struct incarnation incarnation_parse(struct bytes field)
+{
+    return parse(field, BYTES_EMPTY);
+}
+
+struct incarnation incarnation_of_response(const struct http_call *call)
+{
+    return parse(http_call_header(call, SERVER_INCARNATION_FIELD),
+                 http_call_header(call, "x-conclave-marks"));
 }
 
 void incarnation_put(struct buf *out, const struct incarnation *incarnation)
