@@ -15,11 +15,13 @@
 #include <unistd.h>
 #include "ctl/backup/backup_file.h"
 #include "ctl/backup/backup_history.h"
+#include "lib/stream/owner.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define MARKER_SUFFIX ".kept"
+#define INCARNATION_SUFFIX ".incarnation"
 
 static const char *ending_of(bool lacks_v2)
 {
@@ -92,9 +94,43 @@ int64_t backup_dir_time_ms(const struct dirent *backup)
     return (int64_t)timegm(&tm) * 1000;
 }
 
-char *backup_dir_marker_path(const struct backup_dir *d, const struct dirent *backup)
+static char *hidden_path(const char *backup, const char *suffix)
 {
-    return xasprintf("%s/.%s" MARKER_SUFFIX, d->path, backup->d_name);
+    const char *name = strrchr(backup, '/') + 1;
+
+    return xasprintf("%.*s.%s%s", (int)(name - backup), backup, name, suffix);
+}
+
+static void write_hidden(const char *backup, const char *suffix, struct bytes content)
+{
+    CLEANUP(freep) char *path = hidden_path(backup, suffix);
+    int r = atomic_file_write(path, content, 0644, true);
+
+    if (r < 0)
+        fprintf(stderr, "Warning: could not write %s: %s\n", path, strerror(-r));
+}
+
+char *backup_dir_marker_path(const char *backup)
+{
+    return hidden_path(backup, MARKER_SUFFIX);
+}
+
+void backup_dir_write_incarnation(const char *backup, const struct incarnation *incarnation)
+{
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    incarnation_put(&text, incarnation);
+    write_hidden(backup, INCARNATION_SUFFIX, buf_bytes(&text));
+}
+
+struct incarnation backup_dir_read_incarnation(const char *backup)
+{
+    CLEANUP(freep) char *path = hidden_path(backup, INCARNATION_SUFFIX);
+    CLEANUP(closep) int fd = owner_open(AT_FDCWD, path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    char text[1024];
+    ssize_t len = fd >= 0 ? read(fd, text, sizeof(text)) : 0;
+
+    return incarnation_parse(len > 0 ? bytes_of(text, (size_t)len) : BYTES_EMPTY);
 }
 
 void backup_dir_close(struct backup_dir *d)
@@ -153,27 +189,26 @@ static int verify(const char *path)
 }
 
 /* Only the next backup is sure to show a wipe: by the later ones, the cluster may have caught up and
- * compacted. So the finding is recorded in `marker`. Returns whether the backup ends a history. */
-static bool compare_with_successor(struct retention *state, const char *path, const char *marker)
+ * compacted. So a marker records the finding. Returns whether the backup ends a history. */
+static bool compare_with_successor(struct retention *state, const char *path)
 {
-    struct backup_history own = backup_history_read(path);
+    struct backup_history own = backup_history_read(path, backup_dir_read_incarnation(path));
     bool is_last;
-    int r = 0;
 
     if (!state->later.is_known)
-        state->later = backup_history_read(state->successor);
+        state->later =
+            backup_history_read(state->successor, backup_dir_read_incarnation(state->successor));
     is_last = !backup_history_continues(&state->later, &own);
     if (is_last && own.is_known && state->later.is_known)
-        r = atomic_file_write(marker, BYTES_EMPTY, 0644, true);
-    if (r < 0)
-        fprintf(stderr, "Warning: could not write %s: %s\n", marker, strerror(-r));
+        write_hidden(path, MARKER_SUFFIX, BYTES_EMPTY);
     backup_history_fini(&state->later);
     state->later = own;
     return is_last;
 }
 
-static bool retain(struct retention *state, const char *path, const char *marker)
+static bool retain(struct retention *state, const char *path)
 {
+    CLEANUP(freep) char *marker = backup_dir_marker_path(path);
     bool is_wanted = state->wanted > 0, is_last = access(marker, F_OK) == 0;
     int r;
 
@@ -187,12 +222,12 @@ static bool retain(struct retention *state, const char *path, const char *marker
     if (is_wanted || is_last)
         backup_history_fini(&state->later);
     else
-        is_last = compare_with_successor(state, path, marker);
+        is_last = compare_with_successor(state, path);
     if (is_wanted)
         state->wanted--;
     else if (is_last)
         fprintf(stderr,
-                "Warning: %s is kept: the newer backups do not continue its history, as after a "
+                "Warning: %s is kept: the newer backups may not continue its history, as after a "
                 "wipe or a restore\n",
                 path);
     free(state->successor);
@@ -200,8 +235,8 @@ static bool retain(struct retention *state, const char *path, const char *marker
     return is_wanted || is_last;
 }
 
-/* The user deletes the backups that are kept, and does not see their markers. */
-static void remove_orphaned_markers(const char *path)
+/* The user deletes the backups that are kept, and does not see their hidden files. */
+static void remove_orphans(const char *path)
 {
     DIR *dir = opendir(path);
     const struct dirent *entry;
@@ -212,9 +247,10 @@ static void remove_orphaned_markers(const char *path)
     while ((entry = readdir(dir)) != NULL) {
         CLEANUP(freep) char *backup = xstrdup(entry->d_name + 1);
 
-        if (fnmatch(".conclave-*Z*.db" MARKER_SUFFIX, entry->d_name, 0) != 0)
+        if (fnmatch(".conclave-*Z*.db" MARKER_SUFFIX, entry->d_name, 0) != 0 &&
+            fnmatch(".conclave-*Z*.db" INCARNATION_SUFFIX, entry->d_name, 0) != 0)
             continue;
-        backup[strlen(backup) - strlen(MARKER_SUFFIX)] = '\0';
+        *strrchr(backup, '.') = '\0';
         if (fstatat(dirfd(dir), backup, &st, AT_SYMLINK_NOFOLLOW) < 0 && errno == ENOENT)
             (void)unlinkat(dirfd(dir), entry->d_name, 0);
     }
@@ -232,11 +268,10 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newe
         return r;
     for (size_t i = d->older_count; i-- > 0;) {
         CLEANUP(freep) char *path = xasprintf("%s/%s", d->path, d->older[i]->d_name);
-        CLEANUP(freep) char *marker = backup_dir_marker_path(d, d->older[i]);
         struct stat st;
 
         if (!is_of_kind(d->older[i], lacks_v2) || lstat(path, &st) < 0 || !S_ISREG(st.st_mode) ||
-            retain(&state, path, marker))
+            retain(&state, path))
             continue;
         /* Not gentle_unlink: nothing shows whether a bind mount still refers to the file. */
         if (unlink(path) == 0)
@@ -244,6 +279,6 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newe
         else
             r = -errno;
     }
-    remove_orphaned_markers(d->path);
+    remove_orphans(d->path);
     return r;
 }

@@ -11,6 +11,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "lib/client/incarnation.h"
 
 struct dirent;
 
@@ -27,7 +28,11 @@ int backup_dir_open(struct backup_dir *d, const char *path);
 int backup_dir_scan(struct backup_dir *d);
 int64_t backup_dir_time_ms(const struct dirent *backup); /* from its name */
 /* The file that exists if the retention has found that a backup is the last of its history. free() it. */
-char *backup_dir_marker_path(const struct backup_dir *d, const struct dirent *backup);
+char *backup_dir_marker_path(const char *backup);
+/* A hidden file beside each backup records the incarnation of its server. A failure to write the file is
+ * only a warning, because a backup whose incarnation is unknown is removed more reluctantly. */
+void backup_dir_write_incarnation(const char *backup, const struct incarnation *incarnation);
+struct incarnation backup_dir_read_incarnation(const char *backup);
 void backup_dir_close(struct backup_dir *d);
 char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2); /* free() */
 

@@ -40,9 +40,10 @@ struct daily_backups daily_backups_list(const char *path)
     if (r < 0 && r != -ENOENT && r != -ENOTDIR)
         ctl_die(CTL_EXIT_ERROR, "%s: %s", path, strerror(-r));
     for (size_t i = 0; i < d.count; i++) {
-        CLEANUP(freep) char *kept = backup_dir_marker_path(&dir, dir.older[i]);
+        char *backup = xasprintf("%s/%s", path, dir.older[i]->d_name);
+        CLEANUP(freep) char *kept = backup_dir_marker_path(backup);
 
-        d.list[i] = (struct daily_backup){.path = xasprintf("%s/%s", path, dir.older[i]->d_name),
+        d.list[i] = (struct daily_backup){.path = backup,
                                           .time_ms = backup_dir_time_ms(dir.older[i]),
                                           .ends_history = owner_stat(AT_FDCWD, kept, &st) == 0};
     }
@@ -88,8 +89,8 @@ static bool follows_previous(struct daily_backup *b)
         return previous->is_continued;
     open_backup(previous, &older_file);
     open_backup(b, &newer_file);
-    older = backup_history_of(&older_file);
-    newer = backup_history_of(&newer_file);
+    older = backup_history_of(&older_file, backup_dir_read_incarnation(previous->path));
+    newer = backup_history_of(&newer_file, backup_dir_read_incarnation(b->path));
     previous->is_continued = !backup_is_of_other_cluster(&older_file, &newer_file) &&
                              backup_history_continues(&newer, &older);
     previous->ends_history = !previous->is_continued;

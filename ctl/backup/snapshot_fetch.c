@@ -15,8 +15,10 @@
 #include "ctl/print/ctl_progress.h"
 #include "ctl/requests/v2_credentials.h"
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/client/incarnation.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
+#include "lib/server/request.h"
 #include "lib/util/fs/gentle_io.h"
 #include "lib/util/text/go_text.h"
 #include "lib/util/cluster/snapshot_token.h"
@@ -129,6 +131,14 @@ static void on_chunk(void *user, struct bytes message)
     etcdserverpb__snapshot_response__free_unpacked(r, NULL);
 }
 
+static void on_incarnation(void *user, struct bytes value)
+{
+    const struct saving *s = user;
+
+    if (s->target->ret_incarnation != NULL)
+        *s->target->ret_incarnation = incarnation_parse(value);
+}
+
 static void on_chunks_done(void *user, int code, const char *message)
 {
     struct saving *s = user;
@@ -162,8 +172,8 @@ static char *finish(struct saving *s)
 static void transfer(struct ctl *c, struct grpc_channel *channel, const char *token,
                      struct saving *s)
 {
-    static const struct grpc_rpc_handler handler = {.on_message = on_chunk,
-                                                    .on_done = on_chunks_done};
+    static const struct grpc_rpc_handler handler = {
+        .on_message = on_chunk, .on_field = on_incarnation, .on_done = on_chunks_done};
     CLEANUP(buf_fini) struct buf fields = BUF_INIT;
     Etcdserverpb__SnapshotRequest *request;
     struct grpc_rpc *call;
@@ -179,6 +189,7 @@ static void transfer(struct ctl *c, struct grpc_channel *channel, const char *to
         channel, &(struct grpc_rpc_args){
                      .method = &etcd_method_snapshot,
                      .request = &request->base,
+                     .asked_field = SERVER_INCARNATION_FIELD,
                      .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : 0,
                      .handler = &handler,
                      .user = s,

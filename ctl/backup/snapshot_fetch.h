@@ -7,6 +7,7 @@
 
 struct ctl;
 struct grpc_channel;
+struct incarnation;
 
 /* A command that fetches a snapshot has these flags. The directories are those of rundir_open. */
 #define SNAPSHOT_FETCH_FLAGS                                                                       \
@@ -25,6 +26,7 @@ struct snapshot_target {
     /* May be NULL. It is called when a file begins, if the server announces its revision. */
     void (*on_revision)(void *user, int64_t revision, uint64_t file_bytes);
     void *user;
+    struct incarnation *ret_incarnation; /* of the server that sends the file; may be NULL */
 };
 
 /* Returns NULL once the file is complete and synced, or else the reason. *ret_version is the

@@ -26,6 +26,7 @@ struct origin {
     uint64_t cluster_id;
     int64_t revision;
     bool lacks_v2;
+    struct incarnation incarnation;
 };
 
 /* A member that is cut off would deliver the same old state for ever, so it has to answer a
@@ -85,16 +86,17 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
 {
     CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     CLEANUP(backup_file_close) struct backup_file file = {0};
+    struct origin current = {0};
     struct snapshot_target target = {.endpoint = endpoint,
                                      .token_replaces_v2_user = true,
                                      .fd = fd,
                                      .path = part,
                                      .on_revision = on_revision,
+                                     .ret_incarnation = &current.incarnation,
                                      .free_bytes_min =
                                          (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
     struct backup_compare *comparison;
     struct grpc_channel *channel;
-    struct origin current = {0};
     char *why = NULL;
 
     if (fd < 0)
@@ -199,6 +201,7 @@ static int run_backup(struct ctl *c, struct ctl_args *a)
                 r == -EWOULDBLOCK ? "another backup is running" : strerror(-r));
     origin = fetch_from_any(c, part);
     path = backup_dir_next_path(&dir, origin.lacks_v2);
+    backup_dir_write_incarnation(path, &origin.incarnation);
     r = atomic_file_commit(part, path, true);
     if (r < 0)
         ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s: %s", part, path, strerror(-r));

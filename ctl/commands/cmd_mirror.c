@@ -78,7 +78,8 @@ static void on_probe_done(void *user, int code, const char *message)
  * endpoints that it cannot reach. */
 static void probe(const struct mirror *m, struct grpc_channel *channel)
 {
-    static const struct grpc_rpc_handler handler = {on_probe_message, on_probe_done};
+    static const struct grpc_rpc_handler handler = {.on_message = on_probe_message,
+                                                    .on_done = on_probe_done};
     Etcdserverpb__StatusRequest empty = ETCDSERVERPB__STATUS_REQUEST__INIT;
 
     /* An attempt to connect has to fail first, or there is no cause to report. */

@@ -33,7 +33,7 @@ struct incarnation {
 };
 bool incarnations_differ(struct incarnation a, struct incarnation b);
 bool incarnation_is_pending(const struct http_call *call); /* The member has no WAL yet. */
-struct incarnation incarnation_parse(struct bytes field); /* as a client port reports it */
+struct incarnation incarnation_parse(struct bytes field);  /* as a client port reports it */
 struct incarnation incarnation_of_response(const struct http_call *call);
 void incarnation_put(struct buf *out, const struct incarnation *incarnation); /* as members do */
 

@@ -63,6 +63,8 @@ void grpc_error_fini(struct grpc_error *e);
 struct grpc_rpc_handler {
     /* One message of the answer; a unary call has one. */
     void (*on_message)(void *user, struct bytes message);
+    /* The value of the response's header `asked_field`, which is empty if there is none. */
+    void (*on_field)(void *user, struct bytes value);
     /* The call is over and gone. message as the user reads it; "" when code is 0. */
     void (*on_done)(void *user, int code, const char *message);
 };
@@ -72,6 +74,7 @@ struct grpc_rpc_args {
     const ProtobufCMessage *request; /* NULL: none yet (streams) */
     bool stream;                     /* more requests follow; is never sent again by itself */
     bool require_leader;
+    const char *asked_field;   /* NULL, or a header to send with the value "?"; borrowed */
     uint64_t timeout_ns;       /* 0: none. One that is over before it began sends nothing */
     uint64_t answer_bytes_max; /* if it is lower than the channel's; 0: that one */
     const struct grpc_rpc_handler *handler;

@@ -60,6 +60,7 @@ struct grpc_rpc {
     struct loop_timer *timer; /* wakes the loop at the deadline */
     struct loop_timer *retry;
     bool stream, finished, require_leader, answered, had_token;
+    const char *asked_field;
     bool has_sent_more; /* `requests` no longer holds all of them */
     unsigned logins;
     char *last_refusal; /* why a proxy could not serve an earlier attempt */

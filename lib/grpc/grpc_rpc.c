@@ -119,6 +119,8 @@ static void on_http_headers(void *user, struct http_call *http, int status)
         return;
     call->endpoint->answers = true;
     call->endpoint->pause_ms = PAUSE_MS_MIN;
+    if (call->asked_field != NULL)
+        call->handler->on_field(call->user, http_call_header(http, call->asked_field));
 }
 
 static void on_http_data(void *user, struct http_call *http, struct bytes data)
@@ -309,6 +311,9 @@ static bool call_send_on(struct grpc_rpc *call, struct endpoint *e)
 
     if (call->require_leader)
         headers[header_count++] = HTTP_HEADER("hasleader", "true");
+    if (call->asked_field != NULL)
+        headers[header_count++] =
+            (struct http_header){bytes_str(call->asked_field), BYTES_LIT("?")};
     call->had_token = call->channel->token != NULL && call->method != &etcd_method_authenticate;
     if (call->had_token) {
         headers[header_count] = HTTP_HEADER("token", "");
@@ -363,6 +368,7 @@ struct grpc_rpc *grpc_rpc_start(struct grpc_channel *channel, const struct grpc_
     call->stream = args->stream;
     call->finished = !args->stream;
     call->require_leader = args->require_leader;
+    call->asked_field = args->asked_field;
     call->answer_bytes_max = channel->answer_bytes_max;
     if (args->answer_bytes_max != 0)
         call->answer_bytes_max = MIN(call->answer_bytes_max, args->answer_bytes_max);

@@ -38,6 +38,14 @@ def test_empty_values():
                    f"Error: --{flag} is empty\n")
 
 
+def date_newest(daily, day):
+    """Renames the newest backup and its hidden files, as if it had been made on that day of January 2020."""
+    made, name = max(daily.glob("*.db")).name, f"conclave-{day:06}-202001{day:02}T030000Z.db"
+    for file in list(daily.glob(f"*{made}*")):
+        file.rename(daily / file.name.replace(made, name))
+    return daily / name
+
+
 def test_files_and_daily_backups():
     with Cluster(1, [*QUICK, "--enable-v2"]) as cluster, cluster.start().client() as client:
         top, members = pathlib.Path(cluster.dir), cluster.members
@@ -45,8 +53,7 @@ def test_files_and_daily_backups():
 
         def end_day():
             Ctl(members, "snapshot", "backup", daily, "--min-free-mib=0").end()
-            day = len(files) + 1
-            files.append(max(daily.glob("*.db")).rename(daily / f"conclave-{day:06}-202001{day:02}T030000Z.db"))
+            files.append(date_newest(daily, len(files) + 1))
         first = put(client, "/k/a", "1")
         put(client, "/k/lock", "x" * 100, lease := client.grant(600))
         revoke(client, lease)
@@ -135,7 +142,7 @@ def test_time_between_daily_backups_that_look_alike():
                     put(client, "/k/a", str(day))
                 compact(client)
             Ctl(cluster.members, "snapshot", "backup", daily, "--min-free-mib=0", "--keep=1").end()
-            max(daily.glob("conclave-*.db")).rename(daily / f"conclave-{day:06}-202001{day:02}T030000Z.db")
+            date_newest(daily, day)
 
         def expect_refusal(what, day):
             expect(what, "no backup covers" in run("export", "--from", daily, f"--to=2020-01-{day:02} 12:00", status=1).err)

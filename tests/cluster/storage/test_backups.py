@@ -84,6 +84,49 @@ def test_wiped_cluster_that_catches_up_keeps_the_last_backup(target):
         expect("the markers after a kept backup was deleted", [p.name for p in Path("saved").glob(".*.kept")], [f".{second.name}.kept"])
 
 
+def test_backup_is_removed_only_with_evidence_of_its_history(target):
+    """Each new history passes the old revision and compacts it, so that nothing contradicts the older backup."""
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+
+        def day(what, writes, wanted, is_recorded=True):
+            for _ in range(writes):
+                put(m, "key", what)
+            compact(m)
+            for path in [] if is_recorded else list(Path("saved").glob(".*.incarnation")):  # as release 0.3.0 leaves them
+                path.unlink()
+            made = backup(m, "--keep=1")
+            expect(f"the backups after {what}", numbers(), wanted)
+            return made
+
+        def wipe():
+            m.stop()
+            shutil.rmtree(m.data_dir)
+            cluster.start()
+
+        day("the first day", 1, [1])
+        wipe()
+        day("a wipe", 10, [1, 2])
+        m.stop()
+        cluster.start()
+        day("a restart", 1, [1, 3])
+        wipe()
+        day("a wipe without a record", 30, [1, 3, 4], is_recorded=False)
+        put(m, "lasting")
+        early = shutil.copy(day("an ordinary day", 1, [1, 3, 5]), "early.db")
+        last = day("an upgrade", 1, [1, 3, 6], is_recorded=False)
+        expect("the records", [p.name for p in Path("saved").glob(".*.incarnation")], [f".{last.name}.incarnation"])
+        for wanted, is_recorded in (([1, 3, 6, 7], False), ([1, 3, 6, 7, 8], True)):
+            m.stop()
+            shutil.rmtree(m.data_dir)
+            must(0, "", target.program + "ctl", "snapshot", "restore", early, f"--data-dir={m.data_dir}", f"--name={m.name}",
+                 f"--initial-cluster={m.name}={m.peer_url}", f"--initial-advertise-peer-urls={m.peer_url}",
+                 f"--initial-cluster-token={os.path.basename(cluster.dir)}")
+            cluster.start()
+            day(f"restore {len(wanted)}", 20 * len(wanted), wanted, is_recorded)
+
+
 def test_clusters_that_share_a_directory_remove_only_their_own(target):
     with Cluster(target, 1).start() as one, Cluster(target, 1).start() as other:
         os.chdir(one.dir)
