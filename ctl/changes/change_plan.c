@@ -381,7 +381,7 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
 {
     CLEANUP(freep) char *error = NULL;
 
-    if (p->unchanged_since == 0 || p->unchanged_since > origin->present_revision)
+    if (p->unchanged_since == 0)
         p->unchanged_since = origin->present_revision;
     save_copies(p, origin);
     p->progress = (struct ctl_progress){.verb = "Written", .total = total};
@@ -410,6 +410,12 @@ int change_plan_run(struct change_plan *p, const struct change_plan_origin *orig
 
     ctl_progress_erase(&p->progress);
     p->revision = origin->present_revision;
+    if (p->revision != 0 && p->unchanged_since > p->revision) /* An empty import reads nothing. */
+        ctl_die(CTL_EXIT_ERROR,
+                "--unchanged-since %" PRId64
+                " is a future revision: the cluster is at revision %" PRId64
+                "; nothing was changed",
+                p->unchanged_since, p->revision);
     if (total > 0)
         refusal = check_room(p);
     print_plan(p, origin);

@@ -234,6 +234,8 @@ def compactions(cluster, client):
     compact(client)
     err = revert(cluster.members, "/c/", "--from", backup, "--unchanged-since", deletion, "--yes").end(77).err
     expect(f"a file's values are not saved: {err}", "again without --unchanged-since" in err and "saved values" not in err)
+    err = revert(cluster.members, "/c/", "--from", backup, "--unchanged-since", deletion + 1000, "--yes").end(1).err
+    expect(f"a future revision is refused: {err}", "future revision" in err and contents(client, "/c/") == {})
     revert(cluster.members, "/c/", "--from", backup, "--yes").end()
     expect("the keys after the second run", contents(client, "/c/"), values)
 
