@@ -315,11 +315,11 @@ bool feed_enables_auth(struct feed *f)
         const struct raft_entry *e = raft_log_entry(raft, i);
         struct proto_payload payload;
 
-        if (e == NULL)
-            break;
-        if (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
-            payload.kind == PROTO_KIND_AUTH_ENABLE)
+        if (e == NULL || (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
+                          payload.kind == PROTO_KIND_AUTH_ENABLE)) {
             f->enable.index = MAX(f->enable.index, i);
+            break;
+        }
     }
     if (raft_log_term(raft, last_index, &f->enable.searched_term) == 0)
         f->enable.searched_index = last_index;

@@ -61,7 +61,8 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a);
  * a logout. This also covers the entries that wait for this member's disk. */
 uint64_t feed_auth_index(struct feed *f, uint64_t index);
 /* Whether the log has an AUTH_ENABLE that stored has not applied. The others may have committed it
- * without this member's knowledge, so entries that are not committed count too. */
+ * without this member's knowledge, so entries that are not committed count too. An entry that is only
+ * on disk may be one as well. */
 bool feed_enables_auth(struct feed *f);
 uint64_t feed_applied_index(const struct feed *f);
 uint64_t feed_durable_index(const struct feed *f);
