@@ -10,9 +10,6 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
-#include <sys/stat.h>
-#include <unistd.h>
-#include "admin/adopt/access.h"
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/membership/managed.h"
@@ -23,12 +20,10 @@
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "admin/host/exposure.h"
-#include "lib/auth/auth_jwt.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/fs/tree.h"
-#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* A token whose members do not respond at all is usually wrong, so that wait is short by default. */
@@ -108,52 +103,6 @@ static int read_flags(struct join *j, const struct ctl_args *args)
     if (j->m.auth_token != NULL && proxy)
         return admin_fail_usage("a proxy has no --auth-token");
     j->contact_ms = ctl_args_given(args, "timeout") ? cluster_timeout_ms(args) : FIRST_CONTACT_MS;
-    return 0;
-}
-
-/* This command reads the file as root, and outside the unit's sandbox. */
-static int check_key_file(const char *path)
-{
-    struct stat st;
-    bool has_group;
-
-    if (*path != '/')
-        return admin_fail("the JWT key file %s needs an absolute path", path);
-    if (path_is_hidden(path))
-        return admin_fail(UNIT_MEMBER " cannot see the directory of the JWT key file %s. Keep the "
-                                      "file in /etc/conclave instead",
-                          path);
-    has_group =
-        stat(path, &st) == 0 && supplementary_group(UNIT_MEMBER, "conclave", st.st_gid) != NULL;
-    if (!service_can_access(path, R_OK, has_group ? &st.st_gid : NULL))
-        return admin_fail(
-            "the member runs as the user conclave, who cannot read the JWT key file %s", path);
-    return 0;
-}
-
-/* The member would fail only at its start, when the replaced host is gone. */
-static int check_auth_token(const struct join *j)
-{
-    CLEANUP(freep) char *why = NULL, *setting = NULL;
-    struct auth_jwt *jwt = NULL;
-    char *rest;
-
-    if (!trust_role_serves(j->token.role))
-        return 0;
-    rest = setting = xstrdup(managed_auth_token(&j->m));
-    if (auth_token_parse(setting, &jwt, &why) < 0)
-        return admin_fail("%s", why);
-    if (jwt == NULL)
-        return 0;
-    auth_jwt_unref(jwt);
-    for (const char *option; (option = strsep(&rest, ",")) != NULL;) {
-        const char *path = starts_with(option, "pub-key=") || starts_with(option, "priv-key=")
-                               ? strchr(option, '=') + 1
-                               : "";
-
-        if (*path != '\0' && check_key_file(path) < 0)
-            return -1;
-    }
     return 0;
 }
 
@@ -709,7 +658,8 @@ static int run(const struct ctl_args *args)
 
     if (read_flags(&j, args) < 0 || managed_open(&j.m, args) < 0 ||
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
-        managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || check_auth_token(&j) < 0 ||
+        managed_check_ports(&j.m, j.token.role, j.token.port) < 0 ||
+        (trust_role_serves(j.token.role) && shared_settings_check_auth_token(&j.m) < 0) ||
         survey(&j) < 0 || check_existing_identity(&j) < 0 ||
         confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
         refuse_working_member(&j) < 0 || /* The question may have been open for long. */

@@ -3,10 +3,14 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "admin/adopt/access.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/json/trustd_messages.h"
+#include "lib/auth/auth_jwt.h"
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
 #include "lib/metrics/setting_info.h"
@@ -90,6 +94,49 @@ static int check_tokens(const struct managed *m, bool needs_keys)
     return admin_fail(
         "the members sign logins with JWT keys. Copy those files to this host, and run this command "
         "again with --auth-token, whose value is the setting auth-token of the members");
+}
+
+/* This command reads the file as root, and outside the unit's sandbox. */
+static int check_key_file(const char *path)
+{
+    struct stat st;
+    bool has_group;
+
+    if (*path != '/')
+        return admin_fail("the JWT key file %s needs an absolute path", path);
+    if (path_is_hidden(path))
+        return admin_fail(UNIT_MEMBER " cannot see the directory of the JWT key file %s. Keep the "
+                                      "file in /etc/conclave instead",
+                          path);
+    has_group =
+        stat(path, &st) == 0 && supplementary_group(UNIT_MEMBER, "conclave", st.st_gid) != NULL;
+    if (!service_can_access(path, R_OK, has_group ? &st.st_gid : NULL))
+        return admin_fail(
+            "the member runs as the user conclave, who cannot read the JWT key file %s", path);
+    return 0;
+}
+
+int shared_settings_check_auth_token(const struct managed *m)
+{
+    CLEANUP(freep) char *why = NULL, *setting = NULL;
+    struct auth_jwt *jwt = NULL;
+    char *rest;
+
+    rest = setting = xstrdup(managed_auth_token(m));
+    if (auth_token_parse(setting, &jwt, &why) < 0)
+        return admin_fail("%s", why);
+    if (jwt == NULL)
+        return 0;
+    auth_jwt_unref(jwt);
+    for (const char *option; (option = strsep(&rest, ",")) != NULL;) {
+        const char *path = starts_with(option, "pub-key=") || starts_with(option, "priv-key=")
+                               ? strchr(option, '=') + 1
+                               : "";
+
+        if (*path != '\0' && check_key_file(path) < 0)
+            return -1;
+    }
+    return 0;
 }
 
 struct trust_terms shared_settings_read_terms(const char *dir)

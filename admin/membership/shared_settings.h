@@ -1,10 +1,14 @@
 /* The settings that a joining host takes from the members, because one member that compacts sooner,
- * or has a smaller quota, does so for the whole cluster. */
+ * or has a smaller quota, does so for the whole cluster. The JWT keys and the ports must match the
+ * cluster's too, so their checks are here as well. */
 #ifndef CONCLAVE_ADMIN_SHARED_SETTINGS_H
 #define CONCLAVE_ADMIN_SHARED_SETTINGS_H
 
 #include "admin/membership/managed.h"
 
+/* Reports why a member on this host could not use its setting auth-token. The member itself would fail
+ * only at its start, when a replaced host is already gone. */
+int shared_settings_check_auth_token(const struct managed *m);
 /* The cluster's terms as the host that is enrolled in `dir` sees them, without trustd's help. */
 struct trust_terms shared_settings_read_terms(const char *dir);
 /* Reports why this host could not run a member on these terms. */
