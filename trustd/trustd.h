@@ -110,8 +110,8 @@ enum {
     ONLY_READS = 1,      /* so the host's own key needs no sync for it */
     SKIPS_QUEUE = 2,     /* because it changes nothing, or another CA host's worker waits for it */
     ENDS_IN_REFUSAL = 4, /* a repetition takes TRUST_REMOVED for its success */
-    UNLOGGED =
-        8, /* Commands send it before each attempt, so its line would hide every repetition. */
+    /* Commands send it before each attempt, so its log line would hide every repetition. */
+    UNLOGGED = 8,
 };
 
 struct operation {

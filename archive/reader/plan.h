@@ -8,8 +8,8 @@
 struct plan {
     const struct timeline *timeline;
     const struct backup *backup;
-    const struct backup
-        *latest;          /* by the moment; `backup`, unless the location names an older one */
+    /* The last backup by the moment. That is `backup`, unless the location names an older one. */
+    const struct backup *latest;
     int64_t revision;     /* with a time: at most this one */
     int64_t time_ms;      /* 0: none was asked for */
     uint64_t lease_index; /* Changes of leases that follow the revision count up to this entry. */

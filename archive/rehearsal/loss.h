@@ -16,7 +16,7 @@ struct loss {
     uint64_t others_due_ms; /* when the other timelines are listed next, on the monotonic clock */
 };
 
-/* Takes over what the service knew before its restart. The path is borrowed. */
+/* Loads what the service knew before its restart. The path is borrowed. */
 void loss_init(struct loss *l, const char *path);
 void loss_fini(struct loss *l);
 /* Compares the site's last listing with the earlier ones, and logs a loss. */

@@ -60,8 +60,8 @@ struct change_plan {
     char *puts_path, *replaced_path; /* of their copies, or NULL */
     struct quota_budget budget;
     int64_t revision; /* the newest that is known */
-    int64_t
-        unchanged_since; /* Later writes of others stay. 0: no limit has been given or set yet. */
+    /* Later writes of other clients stay. 0: no limit has been given or set yet. */
+    int64_t unchanged_since;
     struct ctl_progress progress;
 };
 

@@ -255,8 +255,8 @@ static int run_import(struct ctl *c, struct ctl_args *a)
     snapshot = read_snapshot(name);
     walk_snapshot(&check, snapshot);
     printf("starting to import snapshot %s with %" PRId64 " clients\n", name, client_count);
-    copy_directories(c,
-                     snapshot); /* also asks for a password, or reports a dead cluster, only once */
+    /* This comes before the clients, so a password prompt or a connection error appears only once. */
+    copy_directories(c, snapshot);
     ctl_flush();
     signal(SIGCHLD, SIG_DFL); /* an inherited SIG_IGN would hide the clients' failures */
     for (size_t i = 0; i < MIN((size_t)client_count, check.key_count); i++)

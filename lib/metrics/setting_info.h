@@ -1,4 +1,5 @@
-/* The settings that all members should share, as metrics. `conclave doctor` compares them. */
+/* The settings that all members should share, as metrics. `conclave doctor` compares them, and
+ * `conclave join` copies them. */
 #ifndef CONCLAVE_METRICS_SETTING_INFO_H
 #define CONCLAVE_METRICS_SETTING_INFO_H
 

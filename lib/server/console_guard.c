@@ -1,5 +1,5 @@
 /*
- * See guard.h. A browser sends requests on behalf of any page, with the user's network position and
+ * See console_guard.h. A browser sends requests on behalf of any page, with the user's network position and
  * client certificate, so the guards establish that the console's own page is the sender. Permissions
  * stay with the API behind them.
  */

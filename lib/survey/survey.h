@@ -45,8 +45,8 @@ struct survey_member {
 struct conflict {
     const char *text;
     bool is_split;
-    bool
-        is_uncertain; /* of a split: this host's side is silent, and may have been lost and rescued */
+    /* Of a split: this host's side is silent, and may have been lost and rescued. */
+    bool is_uncertain;
     bool is_outvoted;   /* It is in another cluster and has no leader; the rest has a quorum. */
     const char *advice; /* NULL: the usual one */
 };

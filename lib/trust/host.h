@@ -67,8 +67,8 @@ struct trust_enroll_args {
     const char *replace; /* NULL, or the name of a host whose key is to be revoked */
     bool ignores_absent; /* in the removal of that host */
     bool needs_secured;  /* A cluster that is still being secured is to refuse. */
-    struct trust_terms
-        *terms; /* Unless it is NULL, the cluster only fills it, and admits nobody. */
+    /* Unless this is NULL, the cluster only fills it, and admits nobody. */
+    struct trust_terms *terms;
 };
 
 /* Makes the directory and a key, verifies the cluster, and gets a certificate. One attempt at each

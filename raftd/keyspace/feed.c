@@ -42,8 +42,8 @@ struct feed {
     struct feed_args args;
     uint64_t applied_index, durable_index, keyspace_bytes; /* as stored last reported them */
     uint64_t sent_index; /* of the last entry sent over this link */
-    uint64_t auth_index,
-        searched_index; /* of feed_auth_index: its result, and how far it has looked */
+    /* The result of feed_auth_index, and how far it has searched. */
+    uint64_t auth_index, searched_index;
     struct {
         uint64_t index;                         /* of the last AUTH_ENABLE in the log */
         uint64_t searched_index, searched_term; /* the log's last entry at the last search */

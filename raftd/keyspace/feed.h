@@ -1,7 +1,7 @@
 /*
  * Feeds committed entries to stored, and knows how far stored has executed them and made them
  * durable. A configuration entry changes the membership and the core when stored reports it executed,
- * not when it is delivered.
+ * not when it is delivered. It also reports which entries on their way to stored affect authentication.
  */
 #ifndef CONCLAVE_RAFTD_KEYSPACE_FEED_H
 #define CONCLAVE_RAFTD_KEYSPACE_FEED_H

@@ -458,7 +458,7 @@ void lease_calls_forward(struct stored_leases *leases)
     leases->review = false;
 }
 
-/* What this member must have applied before gatewayd can judge the caller of a keep-alive. */
+/* What this member must have applied before gatewayd can validate the caller of a keep-alive. */
 static uint64_t auth_index_of(const struct lease_call *call)
 {
     const struct item *item = &call->items[0];
