@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
-#include "admin/adopt/access.h"
+#include "admin/host/service_access.h"
 #include "admin/adopt/files.h"
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"

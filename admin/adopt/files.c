@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
-#include "admin/adopt/access.h"
+#include "admin/host/service_access.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/fs/tree.h"

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "admin/adopt/access.h"
+#include "admin/host/service_access.h"
 #include "admin/adopt/data.h"
 #include "admin/adopt/kill.h"
 #include "admin/adopt/members.h"

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "admin/adopt/access.h"
+#include "admin/host/service_access.h"
 #include "admin/adopt/members.h"
 #include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "admin/adopt/access.h"
+#include "admin/host/service_access.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"

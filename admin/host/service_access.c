@@ -1,4 +1,5 @@
-#include "admin/adopt/access.h"
+/* See service_access.h. */
+#include "admin/host/service_access.h"
 
 #include <errno.h>
 #include <grp.h>

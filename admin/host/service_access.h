@@ -1,6 +1,6 @@
 /* Which paths conclave.service can use. */
-#ifndef CONCLAVE_ADMIN_ADOPT_ACCESS_H
-#define CONCLAVE_ADMIN_ADOPT_ACCESS_H
+#ifndef CONCLAVE_ADMIN_HOST_SERVICE_ACCESS_H
+#define CONCLAVE_ADMIN_HOST_SERVICE_ACCESS_H
 
 #include <stdbool.h>
 #include <sys/types.h>
