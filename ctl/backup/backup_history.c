@@ -159,17 +159,19 @@ struct backup_history backup_history_read(const char *path, struct incarnation i
 }
 
 /* A restored cluster has the early writes of the backups that came after its snapshot. So if a restore may
- * lie between two files, only the last write of the older one is evidence. */
-static int64_t first_revision_of_evidence(const struct backup_history *newer,
-                                          const struct backup_history *older)
+ * lie between two files, only the last write of the older one is evidence, and v2 data is none. */
+static bool is_evidence(const struct backup_fact *shared, const struct backup_history *newer,
+                        const struct backup_history *older)
 {
-    return newer->incarnation.number != older->incarnation.number ? older->revision : 0;
+    bool may_be_restored = newer->incarnation.number != older->incarnation.number ||
+                           (older->incarnation.is_known && !newer->incarnation.is_known);
+
+    return shared->hash % 2 == 0 && (!may_be_restored || shared->revision == older->revision);
 }
 
 bool backup_history_continues(const struct backup_history *newer,
                               const struct backup_history *older)
 {
-    int64_t first = first_revision_of_evidence(newer, older);
     bool has_evidence =
         !older->has_keys || marks_overlap(&newer->incarnation.marks, &older->incarnation.marks);
     size_t at = 0;
@@ -185,7 +187,7 @@ bool backup_history_continues(const struct backup_history *newer,
         while (at < older->fact_count && older->facts[at].hash < fact->hash)
             at++;
         if (at < older->fact_count && older->facts[at].hash == fact->hash)
-            has_evidence = has_evidence || (fact->hash % 2 == 0 && fact->revision >= first);
+            has_evidence = has_evidence || is_evidence(fact, newer, older);
         else if (fact->revision <= older->revision)
             return false;
     }

@@ -84,6 +84,16 @@ def test_wiped_cluster_that_catches_up_keeps_the_last_backup(target):
         expect("the markers after a kept backup was deleted", [p.name for p in Path("saved").glob(".*.kept")], [f".{second.name}.kept"])
 
 
+def restore_in_place(m, snapshot):
+    """The restored member has the same IDs as before."""
+    m.stop()
+    shutil.rmtree(m.data_dir)
+    must(0, "", m.cluster.target.program + "ctl", "snapshot", "restore", snapshot, f"--data-dir={m.data_dir}", f"--name={m.name}",
+         f"--initial-cluster={m.name}={m.peer_url}", f"--initial-advertise-peer-urls={m.peer_url}",
+         f"--initial-cluster-token={os.path.basename(m.cluster.dir)}")
+    m.cluster.start()
+
+
 def test_backup_is_removed_only_with_evidence_of_its_history(target):
     """Each new history passes the old revision and compacts it, so that nothing contradicts the older backup."""
     with Cluster(target, 1).start() as cluster:
@@ -114,17 +124,32 @@ def test_backup_is_removed_only_with_evidence_of_its_history(target):
         wipe()
         day("a wipe without a record", 30, [1, 3, 4], is_recorded=False)
         put(m, "lasting")
+        until("the v2 API takes a write", lambda: m.http("/v2/keys/lasting", "value=1")[0] == 201)
         early = shutil.copy(day("an ordinary day", 1, [1, 3, 5]), "early.db")
         last = day("an upgrade", 1, [1, 3, 6], is_recorded=False)
         expect("the records", [p.name for p in Path("saved").glob(".*.incarnation")], [f".{last.name}.incarnation"])
-        for wanted, is_recorded in (([1, 3, 6, 7], False), ([1, 3, 6, 7, 8], True)):
-            m.stop()
-            shutil.rmtree(m.data_dir)
-            must(0, "", target.program + "ctl", "snapshot", "restore", early, f"--data-dir={m.data_dir}", f"--name={m.name}",
-                 f"--initial-cluster={m.name}={m.peer_url}", f"--initial-advertise-peer-urls={m.peer_url}",
-                 f"--initial-cluster-token={os.path.basename(cluster.dir)}")
-            cluster.start()
-            day(f"restore {len(wanted)}", 20 * len(wanted), wanted, is_recorded)
+        restore_in_place(m, early)
+        day("a restore without a record", 80, [1, 3, 6, 7], is_recorded=False)
+        restore_in_place(m, early)
+        day("another restore", 100, [1, 3, 6, 7, 8])
+
+
+def test_later_backup_without_a_record_may_be_of_a_restored_cluster(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        put(m, "lasting")
+        early = shutil.copy(backup(m, "--keep=1"), "early.db")
+        put(m, "key", "precious")
+        backup(m, "--keep=1")
+        restore_in_place(m, early)
+        for _ in range(20):
+            put(m, "key")
+        compact(m)
+        later = backup(m, "--keep=2")
+        Path("saved", f".{later.name}.incarnation").unlink()
+        backup(m, "--keep=2")
+        expect("the backups", numbers(), [2, 3, 4])
 
 
 def test_clusters_that_share_a_directory_remove_only_their_own(target):
