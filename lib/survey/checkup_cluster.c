@@ -280,7 +280,7 @@ static void check_offsite(struct checkup *d)
         "The moments in a gap cannot be restored; conclave backup lists them. To prevent gaps, keep the history for longer than an outage of the location lasts.");
     warn_for_a_day(
         d, o->damage_time, 0.5, "a lost or corrupt object was found in the location",
-        "Some earlier moments may be lost; conclave backup names the object. Find out what deletes or changes objects there.");
+        "Some earlier moments may be lost; conclave backup shows the latest damage and the backups that remain. Find out what deletes or changes objects there.");
 }
 
 /* The next two only inform, so that check_offsite's warnings do not hide them. */
