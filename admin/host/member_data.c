@@ -65,6 +65,13 @@ static int lock_data(const char *data_dir, int *ret_fd)
     return 0;
 }
 
+int member_data_check_unused(const char *data_dir)
+{
+    CLEANUP(closep) int lock = -1;
+
+    return lock_data(data_dir, &lock);
+}
+
 int member_data_set_aside(const char *data_dir, const char *wal_dir)
 {
     CLEANUP(closep) int lock = -1;

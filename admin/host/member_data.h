@@ -12,6 +12,8 @@ bool member_data_is_listed(const char *data_dir, const struct raft_members *list
                            const char *address);
 /* Fails, with a report, if the directory holds anything but a member's or a standby's files. */
 int member_data_check_dir(const char *data_dir);
+/* Fails, with a report, if a member runs on the directory. The caller knows that it is not the unit's. */
+int member_data_check_unused(const char *data_dir);
 /* Moves the files of a stopped member or standby to set-aside-* on the same disk, and says where.
  * A second call completes an interrupted one. Reports a failure. */
 int member_data_set_aside(const char *data_dir, const char *wal_dir);

@@ -12,6 +12,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/json/trustd_messages.h"
+#include "admin/membership/host_check.h"
 #include "lib/datadir/layout.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
@@ -70,7 +71,7 @@ static bool has_bootstrapped(const struct managed *m)
 }
 
 /* The host has to be new, or one on which init has run before. */
-static int check_host(const struct managed *m)
+static int check_history(const struct managed *m)
 {
     CLEANUP(freep) char *own = xasprintf("%s=%s", m->self.name, m->self.address);
     CLEANUP(freep) char *advice = advice_set_aside(m->data_dir, m->wal_dir);
@@ -116,7 +117,8 @@ static int run(const struct ctl_args *args)
     CLEANUP(freep) char *summary = NULL;
 
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
-        init_plan(&m, args) < 0 || check_host(&m) < 0 || init_create_ca(&m, args) < 0)
+        init_plan(&m, args) < 0 || check_history(&m) < 0 || host_check(&m, TRUST_MEMBER) < 0 ||
+        init_create_ca(&m, args) < 0)
         return -1;
     if (has_bootstrapped(&m) ? managed_start(UNIT_MEMBER, false, m.timeout_ms) < 0
                              : bootstrap(&m) < 0)

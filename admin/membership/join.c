@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
+#include "admin/membership/host_check.h"
 #include "admin/membership/managed.h"
 #include "admin/membership/shared_settings.h"
 #include "admin/host/member_data.h"
@@ -29,10 +30,14 @@
 /* A token whose members do not respond at all is usually wrong, so that wait is short by default. */
 enum { FIRST_CONTACT_MS = 10000, LIST_MS = 5000 };
 
+/* What has become of the host that --replace names. */
+enum replaced { REPLACED_UNTOUCHED, REPLACED_PERHAPS, REPLACED_REMOVED };
+
 struct join {
     struct managed m;
     struct trust_token token;
     const char *replace; /* NULL: none */
+    enum replaced replaced;
     bool ignores_absent;
     uint64_t contact_ms;
     struct arena pool;
@@ -313,14 +318,33 @@ static int confirm(const struct join *j, bool yes)
 
 /* ---- the certificate ---- */
 
+/* A host that replaces itself and keeps its key is removed by add_learner, any other by enrolling. */
+static bool replaces_own_member(const struct join *j)
+{
+    return j->is_accepted && strcmp(j->replace, j->m.host.name) == 0;
+}
+
+/* Follows each request that removes the replaced host. `e` is its failure, or NULL. */
+static void note_removal(struct join *j, const struct trust_error *e)
+{
+    if (e == NULL)
+        j->replaced = REPLACED_REMOVED;
+    else if (j->replaced == REPLACED_UNTOUCHED &&
+             (e->code == TRUST_FAILED || trust_should_retry(e)))
+        j->replaced = REPLACED_PERHAPS;
+}
+
 /* Returns 1, and reports nothing, if they refuse with the code `expected`. TRUST_OK expects none. */
-static int ask_token_members(const struct join *j, const char *dir,
-                             const struct trust_enroll_args *args, enum trust_code expected)
+static int ask_token_members(struct join *j, const char *dir, const struct trust_enroll_args *args,
+                             enum trust_code expected)
 {
     struct cluster_wait w = cluster_wait_begin(j->contact_ms);
+    bool removes = args->replace != NULL && args->terms == NULL && !replaces_own_member(j);
     struct trust_error e;
 
     while (trust_enroll(dir, args, &e) < 0) {
+        if (removes)
+            note_removal(j, &e);
         if (e.code == expected)
             return 1;
         /* Only the directory of an abandoned attempt can be of a third cluster. */
@@ -330,13 +354,15 @@ static int ask_token_members(const struct join *j, const char *dir,
         if (!retry_contact(j, &w, &e))
             return -1;
     }
+    if (removes)
+        note_removal(j, NULL);
     return 0;
 }
 
 /* Members of release 0.3.0 show their settings only to an enrolled host. They enroll this one beside the
  * replaced one, unless it has the same name or address. They cannot check `replace` without acting on it,
  * and undoing the enrollment would not give the token its use back. */
-static int replace_at_earlier_release(const struct join *j, const char *dir,
+static int replace_at_earlier_release(struct join *j, const char *dir,
                                       const struct trust_enroll_args *args)
 {
     struct trust_enroll_args beside = *args;
@@ -360,8 +386,7 @@ static int replace_at_earlier_release(const struct join *j, const char *dir,
 }
 
 /* Enrolling removes the replaced host, so the checks come first. */
-static int check_and_replace(const struct join *j, const char *dir,
-                             const struct trust_enroll_args *args)
+static int check_and_replace(struct join *j, const char *dir, const struct trust_enroll_args *args)
 {
     struct trust_enroll_args question = *args;
     struct trust_terms terms = {0};
@@ -376,7 +401,7 @@ static int check_and_replace(const struct join *j, const char *dir,
                : ask_token_members(j, dir, args, TRUST_OK);
 }
 
-static int enroll(const struct join *j, const char *dir)
+static int enroll(struct join *j, const char *dir)
 {
     const struct trust_enroll_args enroll = {
         .token = &j->token,
@@ -408,7 +433,7 @@ static int prepare_data(struct join *j)
     return j->has_current_data ? 0 : member_data_set_aside(m->data_dir, m->wal_dir);
 }
 
-static int exchange_identity(const struct join *j, const char *staging)
+static int exchange_identity(struct join *j, const char *staging)
 {
     const struct managed *m = &j->m;
     int r;
@@ -477,19 +502,6 @@ static int reset_idle_proxy(const struct join *j)
     return reset_pins(&j->m);
 }
 
-/* A failure that check_and_replace could not foresee comes after the removal of the replaced host.
- * A host that replaces itself and keeps its key is removed only later, by add_learner. */
-static int take_settings(const struct join *j, bool had_config)
-{
-    if (shared_settings_take(&j->m, had_config) == 0)
-        return 0;
-    if (j->replace == NULL || (j->is_accepted && strcmp(j->replace, j->m.host.name) == 0))
-        return -1;
-    return admin_fail("the former host %s has already been removed from the cluster, and this host "
-                      "has not taken its place yet. The same command continues from here",
-                      j->replace);
-}
-
 /* A host that is enrolled already needs no valid token, and gets the current files. */
 static int get_identity(struct join *j)
 {
@@ -511,8 +523,9 @@ static int get_identity(struct join *j)
     if (was_proxy && admin_unit_is_running(UNIT_PROXY) &&
         managed_start(UNIT_PROXY, true, m->timeout_ms) < 0)
         return -1;
-    return j->has_current_data || !trust_role_serves(m->host.role) ? 0
-                                                                   : take_settings(j, had_config);
+    return j->has_current_data || !trust_role_serves(m->host.role)
+               ? 0
+               : shared_settings_take(m, had_config);
 }
 
 /* ---- the member ---- */
@@ -547,26 +560,32 @@ static void explain_busy(const struct managed *m, struct trust_error *e)
     }
 }
 
-static int add_learner(const struct join *j)
+static int add_learner(struct join *j)
 {
     const struct managed *m = &j->m;
     /* A member that an earlier attempt has added must not be replaced again. */
     bool replace = j->replace != NULL && !j->has_current_data;
+    bool removes =
+        replace && replaces_own_member(j) && raft_member_at(&j->list, m->host.address) != NULL;
     json_auto_t *request = add_learner_encode(replace, !j->ignores_absent);
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
     struct trust_error e;
 
     while (trust_request(m->trust_dir, "add", request, CLUSTER_CALL_MS, NULL, &e) < 0) {
+        if (removes)
+            note_removal(j, &e);
         explain_busy(m, &e);
         if (!cluster_retry_calmly(&w, "the cluster to accept a learner", &e))
             return -1;
     }
+    if (removes)
+        note_removal(j, NULL);
     return 0;
 }
 
 /* The data of a listed member moves only after the cluster has let that member go: it may fail to
  * serve only because there is no quorum. */
-static int replace_stuck(const struct join *j)
+static int replace_stuck(struct join *j)
 {
     /* Enrolling checks the token, which must come before the member is removed. */
     return j->is_stuck && (enroll(j, j->m.trust_dir) < 0 || add_learner(j) < 0) ? -1 : 0;
@@ -652,6 +671,19 @@ static int report(const struct managed *m)
                         trust_role_name(h->role), h->cluster, endpoint);
 }
 
+static int fail_after_removal(const struct join *j)
+{
+    if (j->replaced == REPLACED_UNTOUCHED)
+        return -1;
+    if (j->replaced == REPLACED_PERHAPS)
+        return admin_fail("%s may already have been removed from the cluster; conclave status on a "
+                          "member shows whether it was",
+                          j->replace);
+    return admin_fail("the former host %s has already been removed from the cluster, and this host "
+                      "has not finished joining. The same command continues from here",
+                      j->replace);
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(join_fini) struct join j = {0};
@@ -660,11 +692,12 @@ static int run(const struct ctl_args *args)
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
         managed_check_ports(&j.m, j.token.role, j.token.port) < 0 ||
         (trust_role_serves(j.token.role) && shared_settings_check_auth_token(&j.m) < 0) ||
-        survey(&j) < 0 || check_existing_identity(&j) < 0 ||
+        survey(&j) < 0 || check_existing_identity(&j) < 0 || host_check(&j.m, j.token.role) < 0 ||
         confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
-        refuse_working_member(&j) < 0 || /* The question may have been open for long. */
-        replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
+        refuse_working_member(&j) < 0) /* The question may have been open for long. */
         return -1;
+    if (replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
+        return fail_after_removal(&j);
     if (j.replace != NULL)
         removal_ask_and_warn(j.m.trust_dir);
     return report(&j.m);

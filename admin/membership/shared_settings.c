@@ -127,6 +127,8 @@ int shared_settings_check_auth_token(const struct managed *m)
         return admin_fail("%s", why);
     if (jwt == NULL)
         return 0;
+    if (auth_jwt_warning(jwt) != NULL)
+        why = xstrdup(auth_jwt_warning(jwt));
     auth_jwt_unref(jwt);
     for (const char *option; (option = strsep(&rest, ",")) != NULL;) {
         const char *path = starts_with(option, "pub-key=") || starts_with(option, "priv-key=")
@@ -136,7 +138,7 @@ int shared_settings_check_auth_token(const struct managed *m)
         if (*path != '\0' && check_key_file(path) < 0)
             return -1;
     }
-    return 0;
+    return why != NULL ? admin_fail("%s", why) : 0;
 }
 
 struct trust_terms shared_settings_read_terms(const char *dir)

@@ -5,6 +5,7 @@
 #include <string.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_describe.h"
+#include "admin/host/service_access.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
 #include "lib/util/text/text.h"
@@ -12,48 +13,11 @@
 
 /* ---- the unit's sandbox ---- */
 
-/* Whether `list`, as `systemctl show` prints it, has `path` or a directory above it. */
-static bool covers(const char *list, const char *path)
-{
-    CLEANUP(freep) char *dir = xstrdup(path);
-
-    for (char *end = dir + strlen(dir); end != NULL && end != dir; end = strrchr(dir, '/')) {
-        *end = '\0';
-        for (const char *at = list; (at = strstr(at, dir)) != NULL; at++) {
-            const char *after = at + strlen(dir);
-
-            if ((at == list || strchr(" \n\":+-", at[-1]) != NULL) &&
-                strchr(" \n\":", after[*after == '/']) != NULL)
-                return true;
-        }
-    }
-    return false;
-}
-
-static bool is_writable_in_unit(const char *dir)
-{
-    static const char always[] = ADMIN_STATE_DIR " " ADMIN_RUNTIME_DIR " /tmp /var/tmp /dev/shm";
-    static const char state_base[] = "/var/lib/";
-    CLEANUP(freep) char *protection = NULL, *paths = NULL, *state = NULL;
-
-    if (covers(always, dir))
-        return true;
-    protection = admin_unit_property(UNIT_MEMBER, "ProtectSystem");
-    if (!starts_with(protection, "strict"))
-        return true;
-    paths = admin_unit_property(UNIT_MEMBER, "ReadWritePaths,BindPaths");
-    state = admin_unit_property(UNIT_MEMBER, "StateDirectory");
-    return covers(paths, dir) ||
-           (starts_with(dir, state_base) && covers(state, dir + strlen(state_base)));
-}
-
 static void check_directory(struct checkup *d, const char *name)
 {
     const char *dir = admin_setting(&d->host->settings, name);
-    CLEANUP(freep) char *target = realpath(dir, NULL);
 
-    if (*dir != '\0' && !is_writable_in_unit(dir) &&
-        (target == NULL || !is_writable_in_unit(target)))
+    if (*dir != '\0' && !sandbox_allows_writes(dir))
         checkup_add(d, GRADE_WARNING, 0,
                     "%s %s is read-only for " UNIT_MEMBER ", which needs ReadWritePaths= for it",
                     name, dir);

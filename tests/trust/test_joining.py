@@ -89,6 +89,19 @@ def newcomer(e: Estate, name: str) -> Host:
     return new
 
 
+def add_service_user(host: Host) -> None:
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", host.root / "user.so", "-xc", "-"], check=True, text=True,
+                   input=SERVICE_USER_SOURCE)
+    host.environment["LD_PRELOAD"] += f" {host.root}/user.so"
+    for path in (host.estate.dir, host.root):
+        path.chmod(0o755)
+
+
+def set_unit_properties(host: Host, **values: str) -> None:
+    cases = "".join(f"*{name}*) echo '{value}';; " for name, value in values.items())
+    (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in {cases}*) echo active; esac\n[ "$1" != enable ]\n')
+
+
 def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
     n1, new, e.auth_token = e.first, newcomer(e, name), "jwt"
     old.stop()
@@ -134,12 +147,11 @@ def test_jwt_keys_must_be_readable_for_the_member() -> None:
         expect_stop("priv-key=jwt.key", "needs an absolute path")
         expect_stop(f"priv-key={key},pub-key={hidden}", "cannot see the directory")
         expect_stop(f"pub-key={new.root}/link", "cannot see the directory")
+        (new.root / "other.pub").write_text(new_public_key())
+        expect_stop(f"priv-key={key},pub-key={new.root}/other.pub", "keys don't match")
         if os.geteuid() == 0:  # Otherwise the command takes its own user for the member's.
-            subprocess.run(["cc", "-shared", "-fPIC", "-o", new.root / "user.so", "-xc", "-"], check=True, text=True,
-                           input=SERVICE_USER_SOURCE)
-            new.environment["LD_PRELOAD"] += f" {new.root}/user.so"
-            for path, mode in ((e.dir, 0o755), (new.root, 0o755), (key, 0o640)):
-                path.chmod(mode)
+            add_service_user(new)
+            key.chmod(0o640)
             expect_stop(f"priv-key={key}", "the user conclave, who cannot read")
         expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
         (new.root / "systemctl").write_text(
@@ -182,4 +194,57 @@ def test_ports_are_checked_before_the_replacement() -> None:
         with socket.create_server((new.address, e.client_port)):
             said = new.conclave("join", e.token(), "--name=new", f"--address={new.address}", "--replace=n2", "--yes", status=1)
         expect_in(str(e.client_port), said)
+        expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+
+
+@needs_driver
+def test_host_is_checked_before_the_replacement() -> None:
+    with Estate() as e:
+        (n1, n2, _), new = e.three(), newcomer(e, "new")
+        n2.stop()
+        root, where = new.root, ("--name=new", f"--address={new.address}")
+        join = ("join", e.token(), *where, "--replace=n2", "--yes")
+
+        def expect_stop(directory: str, reason: str) -> None:
+            for command in (join, ("init", *where)):
+                expect_in(reason, new.conclave(*command, f"--data-dir={root}/{directory}", status=1))
+                expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+                expect("whether the host has a key", (new.dir / "host.key").exists(), False)
+
+        (root / "file").touch()
+        (root / "home").mkdir()
+        (root / "link").symlink_to(root / "home")
+        (root / "dangling").symlink_to(root / "nowhere")
+        for directory, reason in (("file", "Not a directory"), ("file/d", "Not a directory"), ("dangling", "File exists"),
+                                  ("x" * 300, "too long"), ("srv/../d", "contains .."), ("root/d", "cannot see"),
+                                  ("home/conclave", "cannot see"), ("link/d", "cannot see"), ("tmp/d", "cannot see")):
+            expect_stop(directory, reason)
+        set_unit_properties(new, LoadState="masked")
+        expect_stop("srv/d", "is masked")
+        expect("whether a directory was left behind", (root / "srv").exists(), False)
+        set_unit_properties(new, ProtectHome="no", SupplementaryGroups="")
+        if os.geteuid() == 0:
+            add_service_user(new)
+            (root / "home").chmod(0o750)
+            expect_stop("home/d", "the user conclave, who cannot reach")
+            set_unit_properties(new, ProtectHome="no", SupplementaryGroups="root")
+        said = new.conclave(*join, f"--data-dir={root}/home/d", status=1)
+        for phrase in ("systemctl enable", "n2 has already been removed"):
+            expect_in(phrase, said)
+        expect_in(n2.key_id(), n1.revoked())
+
+
+@needs_driver
+def test_configured_directories_are_checked_before_the_replacement() -> None:
+    with Estate() as e:
+        n1, n2, _ = e.three()
+        n2.stop()
+        file = prepare(n2, f"wal-dir: {n2.root}/wal\n")
+        command = f"join {e.token()} --replace=n2"
+        (n2.root / "wal").touch()
+        set_unit_properties(n2)
+        expect_refusal(n2, command, f"{n2.root}/wal: Not a directory")
+        file.write_text(file.read_text().replace(f"{n2.root}/wal", "/dev/null/wal"))
+        set_unit_properties(n2, ProtectSystem="strict", ReadWritePaths=f"{n2.root}/data")
+        expect_refusal(n2, command, "/dev/null/wal is read-only", "ReadWritePaths=")
         expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
