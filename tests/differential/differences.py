@@ -279,6 +279,17 @@ def hash_at_a_negative_revision(x):
     return x.request.revision < 0
 
 
+@row(BEFORE, "HashKV")
+def hash_without_keys_after_an_export(x):
+    """Listed: if no key exists, etcd hashes all that its file has. Conclave's snapshot has the whole compact revision."""
+    if not x.model.compacted or x.model.compacted != x.search.exported_compaction:
+        return False
+    request = api.RangeRequest(**api.ALL, revision=max(x.request.revision, 0), count_only=True)
+    outcome = x.search.etcd.connection().call("Range", request, x.search.root().tokens.get(x.search.etcd))
+    x.is_omitted = not isinstance(outcome, Error) and outcome.count == 0
+    return x.is_omitted
+
+
 @row(AFTER, "HashKV")
 def hash_revision(x):
     """The field is new in etcd 3.6."""

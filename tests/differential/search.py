@@ -84,6 +84,7 @@ class Search:
         self._began, self.step, self.episode = time.monotonic(), 0, "start"
         self.counts, self.tolerated = collections.Counter(), collections.Counter()
         self.is_etcd_alone = False
+        self.exported_compaction = None  # the compact revision of the last snapshot that etcd got from Conclave
         self.before_compaction = lambda: None
         self._caught_up = set()  # the members that have applied every acknowledged request
         self.watches = Watches(self)

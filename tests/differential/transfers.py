@@ -29,6 +29,7 @@ def snapshot_from_etcd(search):
 
 def snapshot_to_etcd(search):
     search.compare_state()  # Afterwards, both sides would share what Conclave has wrong.
+    search.exported_compaction = search.model.compacted
     _restore(search, search.conclave, search.etcd)
 
 
