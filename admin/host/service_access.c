@@ -80,12 +80,16 @@ static bool is_writable_in_unit(const char *dir)
     static const char always[] =
         ADMIN_STATE_DIR " " ADMIN_RUNTIME_DIR " /var/log/conclave /tmp /var/tmp /dev/shm";
     static const char state_base[] = "/var/lib/";
-    CLEANUP(freep) char *protection = NULL, *paths = NULL, *state = NULL;
+    CLEANUP(freep) char *protection = NULL, *home = NULL, *paths = NULL, *state = NULL;
 
     if (covers(always, dir))
         return true;
     protection = admin_unit_property(UNIT_MEMBER, "ProtectSystem");
     if (!starts_with(protection, "strict"))
+        return true;
+    /* ProtectSystem leaves these directories to ProtectHome. */
+    home = admin_unit_property(UNIT_MEMBER, "ProtectHome");
+    if (strcmp(home, "no") == 0 && covers("/home /root /run/user", dir))
         return true;
     paths = admin_unit_property(UNIT_MEMBER, "ReadWritePaths,BindPaths");
     state = admin_unit_property(UNIT_MEMBER, "StateDirectory");

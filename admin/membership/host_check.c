@@ -86,17 +86,10 @@ static int check_unit(const char *unit)
     return admin_fail("%s is masked, so it could not start", unit);
 }
 
-/* The later steps reload too, so the checks have to see a drop-in that was just written. */
-static int load_drop_ins(void)
-{
-    CLEANUP(freep) char *is_stale = admin_unit_property(UNIT_MEMBER, "NeedDaemonReload");
-
-    return strcmp(is_stale, "yes") == 0 ? admin_systemctl("daemon-reload") : 0;
-}
-
 int host_check(const struct managed *m, enum trust_role role)
 {
-    if (load_drop_ins() < 0 || check_unit(UNIT_TRUST) < 0 ||
+    /* The checks must see a drop-in that was just written. NeedDaemonReload misses a unit's first. */
+    if (admin_systemctl("daemon-reload") < 0 || check_unit(UNIT_TRUST) < 0 ||
         ((!m->has_config || m->settings.has_local_proxy) && check_unit(UNIT_PROXY) < 0) ||
         (trust_role_serves(role) && (check_unit(UNIT_MEMBER) < 0 || check_member_dirs(m) < 0)))
         return -1;

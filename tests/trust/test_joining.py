@@ -98,8 +98,12 @@ def add_service_user(host: Host) -> None:
 
 
 def set_unit_properties(host: Host, **values: str) -> None:
-    cases = "".join(f"*{name}*) echo '{value}';; " for name, value in values.items())
-    (host.root / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in {cases}*) echo active; esac\n[ "$1" != enable ]\n')
+    """They apply after a reload, like those of a new drop-in."""
+    reloaded = host.root / "reloaded"
+    reloaded.unlink(missing_ok=True)
+    cases = "".join(f"*{name}*) [ ! -e {reloaded} ] || echo '{value}';; " for name, value in values.items())
+    (host.root / "systemctl").write_text(
+        f'#!/bin/sh\ncase "$*" in daemon-reload) : >{reloaded};; {cases}*) echo active; esac\n[ "$1" != enable ]\n')
 
 
 def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
@@ -247,4 +251,7 @@ def test_configured_directories_are_checked_before_the_replacement() -> None:
         file.write_text(file.read_text().replace(f"{n2.root}/wal", "/dev/null/wal"))
         set_unit_properties(n2, ProtectSystem="strict", ReadWritePaths=f"{n2.root}/data")
         expect_refusal(n2, command, "/dev/null/wal is read-only", "ReadWritePaths=")
+        file.write_text(file.read_text().replace("/dev/null/wal", "/home/" + "x" * 300))
+        set_unit_properties(n2, ProtectSystem="strict", ProtectHome="no", ReadWritePaths=f"{n2.root}/data")
+        expect_refusal(n2, command, "too long")  # The unit may write there, so the next check is reached.
         expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
