@@ -35,9 +35,9 @@ def trouble(member: Member, name: str) -> Iterator[None]:
         yield
         member.cluster.heal()
     elif name == "large-packets-are-lost":
-        # Even the smallest segments of a member are larger.
-        with member.cluster.wait_leader().client() as client, member.cluster.links.losing_above(570, member):
-            client.put("large", bytes(5000))
+        # Even the smallest segments of a member are larger. So is a batch of control frames, which has to arrive.
+        with member.cluster.wait_leader().client() as client, member.cluster.links.losing_above(570, member, b"\xa5"):
+            client.put("large", b"\xa5" * 5000)
             yield
     else:
         with failing(member, *name.split("-")):

@@ -119,14 +119,16 @@ class Links:
             host.is_limited = True
 
     @contextlib.contextmanager
-    def losing_above(self, size, member):
-        """Larger packets between that member and the other hosts vanish meanwhile."""
+    def losing_above(self, size, member, filled_with=b""):
+        """Larger packets between that member and the other hosts vanish meanwhile. If a byte is given, only those
+        vanish that have a run of it just before that size."""
         def nft(host, command):
             subprocess.run([*host.command, "nft", command], check=True)
 
+        match = f"meta length > {size}" + (f" @nh,{(size - 8) * 8},64 0x{(filled_with * 8).hex()}" if filled_with else "")
         for host in self.hosts:
             sources = ", ".join(other.ip for other in (self.hosts if host is member.host else [member.host]))
-            nft(host, f"table ip mtu {{ chain in {{ type filter hook input priority 0; ip saddr {{ {sources} }} meta length > {size} drop; }}; }}")
+            nft(host, f"table ip mtu {{ chain in {{ type filter hook input priority 0; ip saddr {{ {sources} }} {match} drop; }}; }}")
             _run(f"ip -n {host.name} link set eth0 gso_max_segs 1")  # Else many segments arrive as one packet.
         yield
         for host in self.hosts:
