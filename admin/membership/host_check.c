@@ -5,12 +5,18 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/member_data.h"
 #include "admin/host/service_access.h"
 #include "admin/host/system.h"
 #include "lib/util/xmalloc.h"
+
+enum {
+    FREE_MIB_MIN = 16,
+    FREE_INODES_MIN = 32
+}; /* for the first WAL segment and an empty keyspace */
 
 /* Only an attempt shows whether a file system takes a new directory. */
 static int check_can_make(const char *dir)
@@ -26,6 +32,49 @@ static int check_can_make(const char *dir)
         return access(dir, W_OK) < 0 && errno == EROFS ? admin_fail_path(dir, errno) : 0;
     first = xstrndup(dir, (size_t)(missing - dir) + strcspn(missing, "/"));
     return mkdir(first, 0755) < 0 || rmdir(first) < 0 ? admin_fail_path(first, errno) : 0;
+}
+
+static int check_room(const char *dir)
+{
+    CLEANUP(freep) char *existing = path_existing_part(dir);
+    struct statvfs fs;
+
+    if (statvfs(existing, &fs) < 0)
+        return admin_fail_path(existing, errno);
+    /* A file system without a fixed size or number of inodes reports a total of 0. */
+    if (fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < (uint64_t)FREE_MIB_MIN << 20)
+        return admin_fail("the disk of %s has less than %d MiB free", dir, FREE_MIB_MIN);
+    if (fs.f_files != 0 && fs.f_favail < FREE_INODES_MIN)
+        return admin_fail("the disk of %s has too few free inodes", dir);
+    return 0;
+}
+
+/* Some releases of systemd start no unit whose state directory is a link, whatever its data-dir is. */
+static int check_state_link(void)
+{
+    const char *argv[] = {"systemd-run",
+                          "--quiet",
+                          "--wait",
+                          "--collect",
+                          "--uid=conclave",
+                          "--property=StateDirectory=conclave",
+                          "--property=StateDirectoryMode=0700",
+                          "true",
+                          NULL};
+    const char *dir = admin_path(ADMIN_STATE_DIR);
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    CLEANUP(freep) char *state = NULL;
+    struct stat st;
+
+    if (lstat(dir, &st) < 0 || !S_ISLNK(st.st_mode))
+        return 0;
+    state = admin_unit_property(UNIT_MEMBER, "StateDirectory");
+    if (strcmp(state, "conclave") != 0 ||
+        admin_run(&(struct admin_run){.argv = argv, .err = &err}) == 0)
+        return 0;
+    return admin_fail("%s is a symbolic link, with which systemd cannot start " UNIT_MEMBER
+                      ". Delete the link, and give its target as --data-dir",
+                      dir);
 }
 
 /* `granted` is the directory that this command is about to open to the unit, or NULL. */
@@ -65,7 +114,12 @@ static int check_member_dirs(const struct managed *m)
     if (*m->wal_dir != '\0' &&
         (check_member_dir(m->wal_dir, granted) < 0 || check_reach(m->wal_dir, m->data_dir) < 0))
         return -1;
-    return admin_unit_is_running(UNIT_MEMBER) ? 0 : member_data_check_unused(m->data_dir);
+    if (admin_unit_is_running(UNIT_MEMBER))
+        return 0;
+    if (check_state_link() < 0 || check_room(m->data_dir) < 0 ||
+        (*m->wal_dir != '\0' && check_room(m->wal_dir) < 0))
+        return -1;
+    return member_data_check_unused(m->data_dir);
 }
 
 static int check_config(const struct managed *m)

@@ -47,6 +47,16 @@ def installing_starts_nothing(s):
     expect(str(complaints), not complaints)
 
 
+def unusable_disks_are_refused(s):
+    for limit, cause in ("nr_inodes=8", "too few free inodes"), ("size=1m", "less than 16 MiB free"):
+        s.n1.sh(f"umount /mnt || true; mount -t tmpfs -o {limit} small /mnt")
+        expect_in(cause, s.n1.sh("conclave init --data-dir /mnt/data", status=1))
+    said = s.n1.sh("ln -s /mnt /var/lib/conclave; conclave init", status=1)
+    is_debian_12 = "systemd 252" in s.n1.sh("systemctl --version")  # A later systemd may follow the link.
+    expect_in("is a symbolic link" if is_debian_12 or "MiB" not in said else "less than 16 MiB free", said)
+    s.n1.sh("rm /var/lib/conclave; umount /mnt; systemctl reset-failed; test ! -e /etc/conclave/conclave.yml")
+
+
 def etcds_unit_works_with_the_path_changed(s):
     for path in ("usr/bin/etcd", "lib/systemd/system/etcd.service"):
         s.app.receive(f"/{path}", f"/{path}")
@@ -260,6 +270,7 @@ def every_block_of_the_runbook_ran(s):
 STEPS = [
     hosts_boot,
     installing_starts_nothing,
+    unusable_disks_are_refused,
     etcds_unit_works_with_the_path_changed,
     cluster_forms,
     monitoring_answers,
