@@ -269,7 +269,7 @@ static int run_keep_alive(struct ctl *c, struct ctl_args *a)
     is_unconfirmed = keeping.lost && !ctl_keepalive_has_ended(k);
     if (is_unconfirmed && !keeping.has_error)
         fputs("cannot renew the lease: no response in time\n", stderr);
-    if (keeping.lost)
+    if (!is_unconfirmed && keeping.lost)
         printf("lease %s expired or revoked.\n", lease_id_format(id).text);
     ctl_keepalive_free(k);
     return is_unconfirmed ? CTL_EXIT_BAD_CONNECTION : CTL_EXIT_SUCCESS;

@@ -122,7 +122,8 @@ def test_keep_alive_succeeds_only_if_the_lease_has_ended():
                 expect_in("keepalived", keeper.stdout.readline())
             with keeper:
                 outage()
-                errors = keeper.communicate(timeout=60)[1]
+                output, errors = keeper.communicate(timeout=60)
             expect(f"after {outage.__name__}: {errors}", (keeper.returncode, "cannot renew the lease" in errors), (2, True))
+            expect(f"it claims to know the lease's fate: {output}", "expired or revoked" in output, False)
             if outage == member.freeze:
                 member.thaw()
