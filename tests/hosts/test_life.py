@@ -164,6 +164,8 @@ systemctl enable --now conclave@b; seq 300000 >>/var/lib/conclave-b/b.log""")
 
 
 def member_is_purged_and_rejoins(s):
+    s.n3.sh("""dir=/var/lib/conclave-backup; rm -rf $dir; touch $dir  # A run that cannot begin is a failure.
+               if systemctl start conclave-backup; then false; fi; rm $dir""")
     s.n3.sh("systemctl enable --now conclave-backup.timer; systemctl start conclave-backup")
     expect_in("member remove", s.operations.follow("Uninstall", 0, instead=[s.n3]))
     s.n3.sh("pgrep 'conclave|raftd|stored|gatewayd|proxyd'", status=1)
