@@ -54,6 +54,8 @@ def test_one_member():
         until("the marks are written", lambda: os.path.getsize(path) > size)
         member.crash()
         member.launch()
+        # The first call may still go to the connection that the crash has closed.
+        until("the client has reconnected", lambda: error_of(client.get, "key") is None)
         after = model.check(member, client, [idle, down])
         expect("the times after restarts", after.times_ms[:2], got.times_ms)
         expect("the revisions after restarts", after.revisions, [first, second])
