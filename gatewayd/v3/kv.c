@@ -64,6 +64,39 @@ static void delete_range(struct grpc_call *call)
         grpc_forward_proposal(call, PROTO_KIND_DELETE_RANGE);
 }
 
+/*
+ * Whether a put keeps the value or lease of a key that an earlier op may have deleted. Like etcd's,
+ * the overlap check misses deletions without an end. It cannot become stricter, because stored runs
+ * it too, and an entry must have the same result in all releases. *deleted_from is the first key of
+ * those deletions, or empty.
+ */
+static bool keeps_deleted_key(const struct kv_op *ops, size_t count, struct bytes *deleted_from)
+{
+    struct kv_delete_request deletion;
+    struct kv_put_request put;
+
+    for (const struct kv_op *op = ops; op < ops + count; op++) {
+        struct bytes from = *deleted_from;
+
+        if (op->type == KV_OP_PUT && from.len > 0) {
+            kv_decode_put(op->request, &put);
+            if ((put.ignore_value || put.ignore_lease) && bytes_cmp(put.key, from) >= 0)
+                return true;
+        } else if (op->type == KV_OP_DELETE) {
+            kv_decode_delete(op->request, &deletion);
+            if (bytes_eq(deletion.range_end, BYTES_LIT("\0")))
+                from = deletion.key;
+        } else if (op->type == KV_OP_TXN) {
+            if (keeps_deleted_key(op->txn->success, op->txn->success_count, deleted_from) ||
+                keeps_deleted_key(op->txn->failure, op->txn->failure_count, &from))
+                return true;
+        }
+        if (from.len > 0 && (deleted_from->len == 0 || bytes_cmp(from, *deleted_from) < 0))
+            *deleted_from = from;
+    }
+    return false;
+}
+
 static void txn(struct grpc_call *call)
 {
     CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
@@ -74,6 +107,9 @@ static void txn(struct grpc_call *call)
         server_call_report(&call->base, LIMIT_TXN_OPS, call->gw->conf->max_txn_ops);
     if (outcome == OUT_OK)
         outcome = kv_check_overlap(&request);
+    if (outcome == OUT_OK && keeps_deleted_key(&(struct kv_op){.type = KV_OP_TXN, .txn = &request},
+                                               1, &(struct bytes){0}))
+        outcome = OUT_DUPLICATE_KEY;
     if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
     } else if (empty_ranges_is_forged(&request)) {

@@ -5,6 +5,7 @@ They are compiled from lib/etcd/rpc.proto on first use, because the classes of p
 
 import collections
 import functools
+import itertools
 import subprocess
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -84,6 +85,16 @@ def walk(request):
     if is_a(request, "TxnRequest"):
         for inner in filter(None, map(content, [*request.success, *request.failure])):
             yield from walk(inner)
+
+
+def pairs_in_order(request):
+    """All pairs of requests in a txn of which the second can be executed after the first."""
+    for branch in (request.success, request.failure) if is_a(request, "TxnRequest") else ():
+        earlier = []
+        for inner in filter(None, map(content, branch)):
+            yield from pairs_in_order(inner)
+            yield from itertools.product(earlier, walk(inner))
+            earlier += walk(inner)
 
 
 def executed(request, response):

@@ -16,6 +16,8 @@ NOBODY = "nobody"  # a user without roles
 INVALID_REQUESTS = ("key is not provided", "value is provided", "lease is provided", "too many operations in txn request",
                     "duplicate key given in txn request", "key not found")  # The last is for an empty operation.
 OLD_REVISION = Error("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
+INVALID_SORT = Error("INVALID_ARGUMENT", "etcdserver: invalid sort option")
+AFTER_ALL_KEYS = b"\xff" * 3  # that the search generates
 STABLE_SORT_MAX = 12  # Go sorts so many items by insertion.
 
 
@@ -66,31 +68,62 @@ def reason_of(error):
 
 
 # ---- requests that etcd does not survive, or that leave it in another state ----
+# One that etcd does not survive gets a predicted result, or that of a request which etcd refuses for the same reason.
 
 @row(BEFORE, "Txn")
 def put_that_keeps_part_of_a_deleted_key(x):
-    """Every release of etcd panics if a txn deletes a key and then puts it with ignore_value or ignore_lease."""
-    x.is_omitted = any(api.contains(delete, put.key) for delete in x.parts["DeleteRangeRequest"]
-                       for put in x.parts["PutRequest"] if put.ignore_value or put.ignore_lease)
-    return x.is_omitted
+    """Listed: every release of etcd panics if a txn deletes a key and then puts it with ignore_value or ignore_lease.
+    It refuses the txn if the deletion has an end."""
+    if not any(api.is_a(delete, "DeleteRangeRequest") and api.is_a(put, "PutRequest") and (put.ignore_value or put.ignore_lease)
+               and api.contains(delete, put.key) for delete, put in api.pairs_in_order(x.request)):
+        return False
+    x.change_for_etcd()
+    for part in api.walk(x.for_etcd):
+        if api.is_a(part, "DeleteRangeRequest") and part.range_end == api.OPEN:
+            part.range_end = AFTER_ALL_KEYS
+    return True
+
+
+def _invalid_sorts(request):
+    return [part for part in api.walk(request) if api.is_a(part, "RangeRequest") and part.key and (
+        part.sort_order not in range(3) or part.sort_target not in range(5))]
 
 
 @row(BEFORE, "Range", "RangeStream", "Txn")
 def invalid_sort_option(x):
     """etcd 3.4 and 3.5 ignore an unknown sort order and crash on an unknown target. 3.7 refuses both.
-    In a txn, the refusal is only predicted if nothing else can be wrong."""
-    ranges = x.parts["RangeRequest"]
-    if not any(part.key and (part.sort_order not in range(3) or part.sort_target not in range(5)) for part in ranges):
+    If something else can be wrong too, etcd gets such a range without its key, which it checks at the same point."""
+    invalid = _invalid_sorts(x.request)
+    if not invalid:
         return False
-    x.is_omitted = bool(_login_error(x)) or (x.method == "Txn" and x.request != api.txn(ranges[0]))
-    return predict(x, Error("INVALID_ARGUMENT", "etcdserver: invalid sort option"))
+    if not _login_error(x) and (x.method != "Txn" or x.request == api.txn(invalid[0])):
+        return predict(x, INVALID_SORT)
+    x.change_for_etcd()
+    for part in _invalid_sorts(x.for_etcd):
+        part.key = b""
+    return True
+
+
+@row(AFTER, "Range", "RangeStream", "Txn")
+def refusal_in_place_of_an_invalid_sort(x):
+    """It is the result of the row above."""
+    if x.ours == INVALID_SORT and _invalid_sorts(x.request) and x.theirs == Error("INVALID_ARGUMENT", "etcdserver: key is not provided"):
+        x.ours = x.theirs
+        return True
+    return False
 
 
 @row(BEFORE, "Txn")
 def nested_put_without_space(x):
-    """Listed: despite a NOSPACE alarm, etcd 3.4.23 and 3.5.16 accept a put that is in a nested txn. 3.7.1 does not."""
-    x.is_omitted = x.model.has_alarm and len(x.parts["TxnRequest"]) > 1
-    return x.is_omitted
+    """Listed: despite a NOSPACE alarm, etcd 3.4.23 and 3.5.16 accept a put that is in a nested txn. 3.7.1 does not.
+    So etcd gets one more put, which is not nested."""
+    if not (x.model.has_alarm and len(x.parts["TxnRequest"]) > 1 and x.parts["PutRequest"]):
+        return False
+    x.change_for_etcd()
+    min(x.for_etcd.success, x.for_etcd.failure, key=len).append(api.op(api.PutRequest(key=AFTER_ALL_KEYS)))
+    if not _login_error(x) and x.model.may_send(x.session.name, x.request, x.search.keys_of_lease):
+        x.etcd_session = x.search.root()
+    return True
 
 
 @row(BEFORE, "Watch")

@@ -123,9 +123,12 @@ class Generator:
     def changed_twice(self):
         """The overlap check misses open-ended deletions, and those in a later nested txn."""
         put = api.PutRequest(key=self.key(), value=self.value(), prev_kv=self.chance(0.5), lease=self.one_of(0, self.lease()))
+        if self.chance(0.3):
+            put = api.PutRequest(key=put.key, **self.one_of({"ignore_value": True}, {"ignore_lease": True}))
         delete = api.DeleteRangeRequest(key=self.one_of(put.key, b"\0"), range_end=OPEN, prev_kv=self.chance(0.5))
         nested = [api.txn(put), api.txn(api.DeleteRangeRequest(key=put.key, prev_kv=True))]
-        requests = self.one_of([delete, put], [delete, put], [put, delete], [delete, put, delete], nested)
+        requests = self.one_of([delete, put], [delete, put], [put, delete], [delete, put, delete], nested,
+                               [api.txn(delete), put], [api.txn(delete, failure=[api.op(put)])])
         requests.insert(self.rng.randint(0, len(requests)), api.RangeRequest(key=put.key))
         return api.txn(*requests)
 

@@ -54,7 +54,7 @@ class Exchange:
         self.etcd_method, self.for_etcd, self.etcd_session = self.method, self.request, self.session
 
     def change_for_etcd(self, **fields):
-        self.for_etcd = type(self.request).FromString(self.request.SerializeToString())
+        self.for_etcd = type(self.request).FromString(self.for_etcd.SerializeToString())
         for name, value in fields.items():
             setattr(self.for_etcd, name, value)
 
