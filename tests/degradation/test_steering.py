@@ -111,7 +111,8 @@ def test_firewall_that_rejects(how: str) -> None:
             rule = f"ip saddr {{ {', '.join(m.host.ip for m in sources)} }} meta l4proto tcp tcp flags & rst == 0 {REJECTIONS[how]}"
             subprocess.run([*host.host.command, "nft", f"table ip cut {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"],
                            check=True)
-            subprocess.run([*host.host.command, "sysctl", "-q", "net.ipv4.icmp_ratelimit=0"], check=True)
+            if how == "icmp":
+                host.host.sysctl("net.ipv4.icmp_ratelimit=0")
         if how == "icmp":
             member.stop()
             member.launch()

@@ -8,11 +8,13 @@ The test's own clients reach every host without cuts or delay, but share its rat
 import atexit
 import contextlib
 import itertools
+import os
 import pathlib
 import subprocess
 import sys
 
 from tests.lib import network
+from tests.lib.checks import Skip
 
 NOWHERE = "02:00:00:00:02:00"
 ADDRESSES = [f"10.77.0.{number}" for number in (*range(1, 33), 254)]  # for certificates
@@ -65,6 +67,12 @@ class Host:
         self.is_limited = False
         _run(f"ip -n {self.name} link set eth0 address {self.ethernet}")
 
+    def sysctl(self, *settings):
+        """Skips the test if it cannot, as in a container whose /proc/sys is read-only."""
+        if not os.access("/proc/sys/net/ipv4/ip_forward", os.W_OK):
+            raise Skip("the kernel's network settings in /proc/sys are read-only here")
+        subprocess.run([*self.command, "sysctl", "-q", *settings], check=True)
+
 
 class Links:
     """Its methods take members and proxies, alone or in lists. The latest cut or delay of a link replaces the earlier."""
@@ -101,8 +109,7 @@ class Links:
         """What that member sends to the address of `original` reaches `substitute` meanwhile, and then vanishes."""
         _run(f"ip -n {substitute.host.name} address add {original.host.ip}/32 dev lo")
         # Only that member is to know the substitute by this address.
-        subprocess.run([*substitute.host.command, "sysctl", "-q", "net.ipv4.conf.all.arp_ignore=1",
-                        "net.ipv4.conf.all.arp_announce=2"], check=True)
+        substitute.host.sysctl("net.ipv4.conf.all.arp_ignore=1", "net.ipv4.conf.all.arp_announce=2")
         self._divert({(member.host, original.host)}, substitute.host.ethernet)
         yield
         self.cut(member, original, one_way=True)

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import signal
-import subprocess
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
@@ -11,6 +10,7 @@ from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
 from tests.lib import Failure, hold, options, until
 from tests.lib.harness import Cluster
+from tests.lib.tracing import injecting
 
 # The supervisor must not end a stall by restarting stored.
 FLAGS = ["--child-watchdog-timeout", "10m"]
@@ -100,21 +100,11 @@ def test_stall_keeps_leases(target):
         return "the lease outlived its TTL"
 
 
-@contextlib.contextmanager
 def hanging_leveldb(member):
     """Blocks the file writes of every thread of stored but its loop."""
     pid = member.pid("stored")
-    threads = [f"-p{tid}" for tid in os.listdir(f"/proc/{pid}/task") if int(tid) != pid]
-    calls = "write,fdatasync,fsync"
-    with subprocess.Popen(["strace", "-o", "/dev/null", f"--trace={calls}", f"--inject={calls}:delay_enter=600s",
-                           *threads], stderr=subprocess.PIPE, text=True) as tracer:
-        try:
-            for _ in threads:
-                if "attached" not in (line := tracer.stderr.readline()):
-                    raise Failure(f"strace cannot delay the writes: {line}")
-            yield
-        finally:
-            tracer.kill()
+    threads = [int(tid) for tid in os.listdir(f"/proc/{pid}/task") if int(tid) != pid]
+    return injecting("write,fdatasync,fsync", "delay_enter=600s", threads)
 
 
 @options(not_on_etcd="etcd has no stored")

@@ -9,7 +9,7 @@ import socket
 import subprocess
 import tempfile
 
-from tests.lib import TOP, Failure, expect, options, until
+from tests.lib import TOP, Failure, Skip, expect, options, until
 from tests.lib.harness import Cluster, Target
 from tests.lib.ports import free_port
 from tests.lib.processes import processes
@@ -19,12 +19,19 @@ READ_ONLY = """mount --bind "$PWD" "$PWD"; mount --rbind /tmp /tmp; mount -o rem
                mount -t tmpfs -o "$1" none /dev/shm; shift; exec env -u XDG_RUNTIME_DIR -u RUNTIME_DIRECTORY "$@" """
 
 
+def need_user_namespaces():
+    trial = subprocess.run(["unshare", "--map-root-user", "--mount", "true"], capture_output=True, text=True, check=False)
+    if trial.returncode != 0:
+        raise Skip(f"this machine allows no user namespaces: {trial.stderr.strip()}")
+
+
 def read_only(shm, args):
     return ["unshare", "--map-root-user", "--mount", "sh", "-ec", READ_ONLY, "sh", shm, *args]
 
 
 @options(not_on_etcd="etcd has no run directory")
 def test_container_read_only_root(target):
+    need_user_namespaces()
     with Cluster(target, 1) as cluster, Cluster(target, 1) as proxies:
         m, p = cluster.members[0], proxies.members[0]
         args, data = [*m.args(), "--data-dir=data"], pathlib.Path(m.data_dir)
@@ -156,6 +163,7 @@ IN_ROOT = """mkdir -p usr proc data var/lib/etcd; mount --rbind /usr usr; mount 
 @options(not_on_etcd="it is about Conclave's image")
 def test_container_working_directory():
     """Which of several empty mounts the entry point chooses. tests/hosts/test_image.py has the cases with data."""
+    need_user_namespaces()
     cases = {"": "/data", "/var": "/var/lib/etcd", "/var/lib": "/var/lib/etcd",
              "/data /var/lib/etcd": "/var/lib/etcd", "/data /var": "/data", "/data /var/lib": "/data"}
     with tempfile.TemporaryDirectory() as root:

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 from tests.cluster.shared.audit_lines import FLAGS, parse, path_of, read, wait_line
 from tests.cluster.shared.damage import hanging_syncs
-from tests.lib import Cluster, RpcError, error_of, expect, options, processes, until, wire
+from tests.lib import Cluster, RpcError, error_of, expect, options, until, wire
 from tests.lib.harness import Client, Member
+from tests.lib.tracing import injecting
 from tests.lib.wire.calls import PUT as PUT_OP, op, txn
 
 NO_AUDIT_LOG = "etcd has no audit log"
@@ -135,16 +136,11 @@ def test_a_line_is_written_once_after_a_failed_sync() -> None:
     with Cluster(1, FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as connection:
         m = cluster.members[0]
         expect("a write before", connection.call(PUT, wire.msg((1, "before"))).code, 0)
-        with subprocess.Popen(["strace", "-f", "-o", "/dev/null", "--trace=fdatasync", "--inject=fdatasync:error=EIO",
-                               f"-p{m.pid('gatewayd')}"], stderr=subprocess.PIPE, text=True) as tracer:
-            try:
-                expect("strace is attached", tracer.stderr is not None and "attached" in tracer.stderr.readline())
-                call = connection.start(PUT, wire.msg((1, "held")), end=True)
-                m.wait_log("cannot be written: Input/output error")
-                expect("a further write is sent away", connection.call(PUT, wire.msg((1, "refused"))).reset, REFUSED_STREAM)
-                expect("the acknowledgement", call.ended, False)
-            finally:
-                processes.end(tracer)
+        with injecting("fdatasync", "error=EIO", [m.pid("gatewayd")], "-f"):
+            call = connection.start(PUT, wire.msg((1, "held")), end=True)
+            m.wait_log("cannot be written: Input/output error")
+            expect("a further write is sent away", connection.call(PUT, wire.msg((1, "refused"))).reset, REFUSED_STREAM)
+            expect("the acknowledgement", call.ended, False)
         expect("the response", connection.finish(call).code, 0)
         expect("the lines", keys_in(m), ["before", "held"])
 

@@ -12,6 +12,7 @@ import subprocess
 import grpc
 
 from tests.lib import Cluster, expect, options, until
+from tests.lib.tracing import injecting
 from tests.lib.wire import Endpoint, WebSocket
 from tests.lib.wire.calls import Caller
 from tests.lib.wire.protobuf import fields_of, msg
@@ -159,13 +160,8 @@ def test_go_client_resumes_if_its_password_is_still_valid():
 def crash_at_activation(stack, member):
     """stored dies before the last rename that activates a snapshot, and its successor completes the activation."""
     member.resume(member.pause(["stored"]))  # The harness takes the death of a signaled daemon for planned.
-    renames = "?rename,renameat,renameat2"
-    tracer = stack.enter_context(subprocess.Popen(
-        ["strace", "-o", "/dev/null", f"--trace={renames}", f"--inject={renames}:signal=KILL:when=2",
-         "-P", f"{member.data_dir}/member/db", "-P", f"{member.data_dir}/member/db.staged", "-p", str(member.pid("stored"))],
-        stderr=subprocess.PIPE, text=True))
-    stack.callback(tracer.terminate)
-    expect("strace is attached", any("attached" in line for line in tracer.stderr))
+    stack.enter_context(injecting("?rename,renameat,renameat2", "signal=KILL:when=2", [member.pid("stored")],
+                                  "-P", f"{member.data_dir}/member/db", "-P", f"{member.data_dir}/member/db.staged"))
 
 
 @options(cases=["crash", "snapshot", "crash-in-snapshot"], network=True, not_on_etcd=NOT_ON_ETCD)

@@ -1,14 +1,13 @@
 """Corrupts a member's files, hangs its syncs or raises an alarm, and observes the repair."""
 
-import contextlib
 import glob
 import hashlib
 import os
-import subprocess
 
 from etcd3.etcdrpc import rpc_pb2 as pb
 
 from tests.lib import Failure, until
+from tests.lib.tracing import injecting
 
 VALUE_BYTES, KEYS = 50000, 150  # several tables
 
@@ -48,18 +47,8 @@ def raise_alarm(member):
                                             memberID=c.status(30).header.member_id), timeout=30)
 
 
-@contextlib.contextmanager
 def hanging_syncs(pid):
-    calls = "pwritev2,fdatasync,fsync"
-    with subprocess.Popen(["strace", "-f", "-o", "/dev/null", f"--trace={calls}", f"--inject={calls}:delay_enter=600s",
-                           f"-p{pid}"], stderr=subprocess.PIPE, text=True) as tracer:
-        try:
-            line = tracer.stderr.readline()
-            if "attached" not in line:
-                raise Failure(f"strace cannot delay the syncs: {line}")
-            yield
-        finally:
-            tracer.kill()
+    return injecting("pwritev2,fdatasync,fsync", "delay_enter=600s", [pid], "-f")
 
 
 def digests(directory):
