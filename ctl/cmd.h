@@ -47,7 +47,8 @@ extern const struct ctl_command cmd_export; /* cmd_export.c */
 extern const struct ctl_command cmd_import; /* cmd_import.c */
 extern const struct ctl_command cmd_audit;  /* audit/cmd_audit.c */
 
-extern const struct ctl_command cmd_lease;           /* cmd_lease.c */
+extern const struct ctl_command cmd_ls;              /* cmd_ls.c */
+extern const struct ctl_command cmd_lease, cmd_ttl;  /* cmd_lease.c */
 extern const struct ctl_command cmd_watch;           /* cmd_watch.c */
 extern const struct ctl_command cmd_lock, cmd_elect; /* cmd_lock.c */
 extern const struct ctl_command cmd_revert;          /* cmd_revert.c */

@@ -9,8 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
-#include <unistd.h>
 #include "ctl/ctl.h"
+#include "ctl/requests/admin_socket.h"
 #include "ctl/requests/ctl_discovery.h"
 #include "lib/api/errors.h"
 #include "lib/client/ctl_secure.h"
@@ -27,7 +27,9 @@ const struct ctl_flag ctl_global_flags[] = {
     {.name = "admin",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "use the admin socket of this host's member, as the user root without a password"},
+     .usage =
+         "use the admin socket of this host's member, as the user root without a password; if not "
+         "given, only where the default endpoint needs a login and none is given"},
     STRING("auth-jwt-token", "authenticate with this JWT instead of --user"),
     STRING("cacert", "CA file for verifying the servers"),
     STRING("cert", "client certificate file"),
@@ -199,16 +201,32 @@ void ctl_add_endpoints(struct ctl *c, const char *text)
 
 static void use_admin_socket(struct ctl *c)
 {
-    const char *root = getenv("CONCLAVE_ROOT");
-    CLEANUP(freep) char *url =
-        xasprintf("unix://%s/run/conclave/admin.sock", root != NULL ? root : "");
-    const char *path = url + strlen("unix://");
+    CLEANUP(freep) char *url = admin_socket_url();
 
-    if (access(path, W_OK) != 0)
-        ctl_die(CTL_EXIT_BAD_CONNECTION,
-                "%s: %s; --admin needs root and a running member on this host", path,
-                strerror(errno));
+    if (url == NULL)
+        ctl_die(
+            CTL_EXIT_BAD_CONNECTION,
+            "/run/conclave/admin.sock: %s; --admin needs root and a running member on this host",
+            strerror(errno));
     ctl_add_endpoints(c, url);
+}
+
+/* Lets root on a member's host work without a login, unless the user has chosen whom to ask or how. */
+static void prefer_admin_socket(struct ctl *c)
+{
+    static const char *const choices[] = {"admin", "auth-jwt-token", "discovery-srv", "endpoints"};
+    CLEANUP(freep) char *url = NULL;
+
+    for (size_t i = 0; i < ARRAY_LEN(choices); i++)
+        if (ctl_args_given(c->args, choices[i]))
+            return;
+    if (c->user != NULL || c->tls != NULL)
+        return;
+    url = admin_socket_url();
+    if (url != NULL && admin_socket_replaces(c, url, c->endpoints[0])) {
+        free(c->endpoints[0]);
+        c->endpoints[0] = TAKE(url);
+    }
 }
 
 static void read_endpoints(struct ctl *c)
@@ -338,6 +356,7 @@ void ctl_globals(struct ctl *c)
         .endpoint_count = c->endpoint_count,
     });
     read_user(c);
+    prefer_admin_socket(c);
 }
 
 /* A warning in the form of etcdctl's log lines. */

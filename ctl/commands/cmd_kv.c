@@ -44,6 +44,26 @@ void cmd_put_request(const struct ctl_args *a, bool may_read_stdin, Etcdserverpb
     ret->lease = lease;
     ret->prev_kv = ctl_args_bool(a, "prev-kv");
     ret->ignore_lease = ctl_args_bool(a, "ignore-lease");
+    if (!ctl_args_given(a, "ttl"))
+        return;
+    if (!may_read_stdin || lease != 0 || ret->ignore_lease)
+        ctl_die(CTL_EXIT_BAD_ARGS,
+                "--ttl cannot be used with --lease or --ignore-lease, or in a txn");
+    if (ctl_args_int(a, "ttl") < 1)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--ttl must be at least 1");
+}
+
+static int64_t grant_lease(struct ctl *c, int64_t ttl_s)
+{
+    Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
+    Etcdserverpb__LeaseGrantResponse *granted;
+    int64_t id;
+
+    request.ttl = ttl_s;
+    granted = ctl_ask(c, &etcd_method_lease_grant, &request);
+    id = granted->id;
+    ctl_answer_free(granted);
+    return id;
 }
 
 static int run_put(struct ctl *c, struct ctl_args *a)
@@ -54,6 +74,8 @@ static int run_put(struct ctl *c, struct ctl_args *a)
     if (a->argc == 1 && !isatty(STDIN_FILENO))
         ctl_globals(c); /* The value ends with the input, so a password has to come first. */
     cmd_put_request(a, true, &request);
+    if (ctl_args_given(a, "ttl"))
+        request.lease = grant_lease(c, ctl_args_int(a, "ttl"));
     answer = ctl_ask(c, &etcd_method_put, &request);
     print_put(c, answer);
     ctl_answer_free(answer);
@@ -64,7 +86,9 @@ static const struct ctl_flag put_flags[] = {
     CTL_BOOL("ignore-lease", "keep the key's current lease"),
     CTL_BOOL("ignore-value", "keep the key's current value"),
     CTL_STRING("lease", "0", "attach the key to this lease (hexadecimal ID)"),
-    CTL_BOOL("prev-kv", "also print the previous key and value"), CTL_FLAGS_END};
+    CTL_BOOL("prev-kv", "also print the previous key and value"),
+    CTL_INT("ttl", "0", "if given, attach the key to a new lease of this many seconds"),
+    CTL_FLAGS_END};
 const struct ctl_command cmd_put = {
     .use = "put [options] <key> <value> (<value> can also be given from stdin)",
     .summary = "Set the value of a key",
@@ -231,22 +255,26 @@ static void get_streamed(struct ctl *c, const Etcdserverpb__RangeRequest *reques
 
 static int run_get(struct ctl *c, struct ctl_args *a)
 {
-    bool value_only = ctl_args_bool(a, "print-value-only");
+    bool value_only = ctl_args_bool(a, "print-value-only"), prints_number;
     Etcdserverpb__RangeRequest request;
     Etcdserverpb__RangeResponse *answer;
 
     cmd_get_request(a, &request);
     ctl_globals(c);
-    if (ctl_args_bool(a, "stream")) {
+    prints_number = request.count_only && c->format == CTL_FORMAT_SIMPLE;
+    if (ctl_args_bool(a, "stream") && !prints_number) {
         get_streamed(c, &request, value_only);
         return CTL_EXIT_SUCCESS;
     }
     answer = ctl_ask(c, &etcd_method_range, &request);
-    if (request.count_only && c->format != CTL_FORMAT_FIELDS)
+    if (request.count_only && c->format != CTL_FORMAT_FIELDS && !prints_number)
         ctl_die(CTL_EXIT_BAD_ARGS, "--count-only is only for `--write-out=fields`");
     if (value_only && c->format != CTL_FORMAT_SIMPLE)
         ctl_die(CTL_EXIT_BAD_ARGS, "print-value-only is only for `--write-out=simple`");
-    print_get(c, answer, value_only);
+    if (prints_number)
+        printf("%" PRId64 "\n", answer->count);
+    else
+        print_get(c, answer, value_only);
     ctl_answer_free(answer);
     return CTL_EXIT_SUCCESS;
 }
@@ -254,7 +282,7 @@ static int run_get(struct ctl *c, struct ctl_args *a)
 static const struct ctl_flag get_flags[] = {
     CTL_STRING("consistency", "l",
                "l (linearizable) or s (serializable: needs no quorum, but may be stale)"),
-    CTL_BOOL("count-only", "print only the number of keys; needs --write-out=fields"),
+    CTL_BOOL("count-only", "print only the number of keys, in the format simple or fields"),
     CTL_BOOL("from-key", "get all keys from <key> on, in byte order"),
     CTL_BOOL("keys-only", "omit the values"),
     CTL_INT("limit", "0", "return at most this many keys; 0 means no limit"),

@@ -1,4 +1,4 @@
-/* lease grant, revoke, timetolive, list, keep-alive. */
+/* lease grant, revoke, timetolive, list, keep-alive; and ttl, which finds the lease by a key. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -176,6 +176,40 @@ static const struct ctl_command cmd_timetolive = {
     .flags = timetolive_flags,
     .run = run_timetolive};
 
+/* ---- ttl ---- */
+
+static int run_ttl(struct ctl *c, struct ctl_args *a)
+{
+    Etcdserverpb__RangeRequest range = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    Etcdserverpb__LeaseTimeToLiveRequest request = ETCDSERVERPB__LEASE_TIME_TO_LIVE_REQUEST__INIT;
+    Etcdserverpb__LeaseTimeToLiveResponse *r;
+    Etcdserverpb__RangeResponse *found;
+
+    range.key = ctl_data(ctl_only_arg(a, "ttl takes one key"));
+    ctl_globals(c);
+    if (c->format != CTL_FORMAT_SIMPLE)
+        ctl_die(CTL_EXIT_BAD_FEATURE, "ttl has only the simple output format");
+    found = ctl_ask(c, &etcd_method_range, &range);
+    if (found->n_kvs == 0)
+        ctl_die(CTL_EXIT_ERROR, "the key does not exist");
+    request.id = found->kvs[0]->lease;
+    ctl_answer_free(found);
+    if (request.id == 0) {
+        puts("-1");
+        return CTL_EXIT_SUCCESS;
+    }
+    r = ctl_ask(c, &etcd_method_lease_ttl, &request);
+    printf("%" PRId64 "\n", MAX(r->ttl, INT64_C(0))); /* It may have expired since the read. */
+    ctl_answer_free(r);
+    return CTL_EXIT_SUCCESS;
+}
+
+const struct ctl_command cmd_ttl = {
+    .use = "ttl <key>",
+    .summary = "Print the seconds until a key expires, or -1 if it has no lease",
+    .run = run_ttl,
+    .needs_whole_name = true};
+
 /* ---- list ---- */
 
 static int run_list(struct ctl *c, struct ctl_args *a)
@@ -262,10 +296,14 @@ static int run_keep_alive(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_ARGS, "lease keep-alive command needs lease ID as argument");
     id = lease_id(a->argv[0]);
     k = ctl_keepalive_new(c->loop, ctl_connect(c), id, keeping.once ? 0 : 10, &handler, &keeping);
+    if (keeping.once)
+        ctl_keepalive_limit_wait(k, c->command_ns);
     while (!keeping.lost && !(keeping.once && keeping.alive))
         loop_run_once(c->loop, 1000);
     if (keeping.lost && keeping.once)
-        ctl_die(CTL_EXIT_BAD_CONNECTION, "%s", grpc_status_of_outcome(OUT_LEASE_NOT_FOUND).text);
+        ctl_die(CTL_EXIT_BAD_CONNECTION, "%s",
+                ctl_keepalive_has_ended(k) ? grpc_status_of_outcome(OUT_LEASE_NOT_FOUND).text
+                                           : "context deadline exceeded");
     is_unconfirmed = keeping.lost && !ctl_keepalive_has_ended(k);
     if (is_unconfirmed && !keeping.has_error)
         fputs("cannot renew the lease: no response in time\n", stderr);

@@ -136,6 +136,11 @@ struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct grpc_channel *
     return k;
 }
 
+void ctl_keepalive_limit_wait(struct ctl_keepalive *k, uint64_t timeout_ns)
+{
+    loop_timer_start(k->expiry, loop_ms_from_ns(timeout_ns), 0);
+}
+
 void ctl_keepalive_free(struct ctl_keepalive *k)
 {
     if (k == NULL)

@@ -20,6 +20,8 @@ struct ctl_keepalive_handler {
 struct ctl_keepalive *ctl_keepalive_new(struct loop *loop, struct grpc_channel *client,
                                         int64_t lease, int64_t ttl,
                                         const struct ctl_keepalive_handler *handler, void *user);
+/* For one with a ttl of 0: it is lost unless the first response comes within this time. */
+void ctl_keepalive_limit_wait(struct ctl_keepalive *k, uint64_t timeout_ns);
 void ctl_keepalive_free(struct ctl_keepalive *k); /* not from a callback */
 /* Whether a member has said that the lease does not exist. A loss without that is only a timeout. */
 bool ctl_keepalive_has_ended(const struct ctl_keepalive *k);

@@ -1,0 +1,104 @@
+/* See admin_socket.h. None of these requests needs a login or writes to the log. */
+#include "ctl/requests/admin_socket.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+#include "lib/client/incarnation.h"
+#include "lib/client/request.h"
+#include "lib/etcd/rpc.pb-c.h"
+#include "lib/loop/loop.h"
+#include "lib/server/request.h"
+#include "lib/survey/facts.h"
+#include "lib/util/xmalloc.h"
+
+char *admin_socket_url(void)
+{
+    const char *root = getenv("CONCLAVE_ROOT");
+    CLEANUP(freep) char *url =
+        xasprintf("unix://%s/run/conclave/admin.sock", root != NULL ? root : "");
+
+    return access(url + strlen("unix://"), W_OK) == 0 ? TAKE(url) : NULL;
+}
+
+/* The short timeout, because a member that hangs delays a command that does not need it. */
+static bool serves_with_logins(const struct ctl *c, const char *socket)
+{
+    const struct request_args args = {
+        .url = socket, .path = FACTS_PATH, .timeout_ms = loop_ms_from_ns(c->dial_ns)};
+    CLEANUP(reply_fini) struct reply r = {0};
+
+    return request_send(&args, &r) && fact_is(&(struct facts){.page = r.text}, M_AUTH_ENABLED) &&
+           fact_is(&(struct facts){.page = r.text}, M_HAS_LEADER);
+}
+
+/* A member responds to this with 405. A read-only or namespaced proxy on the way responds with 501. */
+static bool is_unrestricted(const struct ctl *c, const char *endpoint)
+{
+    const struct request_args args = {.url = endpoint,
+                                      .method = "POST",
+                                      .path = "/conclave/view",
+                                      .timeout_ms = loop_ms_from_ns(c->command_ns)};
+    CLEANUP(reply_fini) struct reply r = {0};
+
+    (void)request_send(&args, &r);
+    return r.status == 405;
+}
+
+struct greeting {
+    struct marks marks;
+    bool is_done;
+};
+
+static void on_message(void *user, struct bytes message)
+{
+}
+
+static void on_field(void *user, struct bytes value)
+{
+    ((struct greeting *)user)->marks = incarnation_parse(value).marks;
+}
+
+static void on_done(void *user, int code, const char *message)
+{
+    ((struct greeting *)user)->is_done = true;
+}
+
+/* Unlike the cluster ID, the marks tell apart two clusters that were bootstrapped alike. */
+static struct marks ask_marks(const struct ctl *c, char *endpoint)
+{
+    static const struct grpc_rpc_handler handler = {
+        .on_message = on_message, .on_field = on_field, .on_done = on_done};
+    const struct grpc_channel_conf conf = {.endpoints = &endpoint,
+                                           .endpoint_count = 1,
+                                           .dial_ms = loop_ms_from_ns(c->dial_ns),
+                                           .user_agent = "conclavectl"};
+    Etcdserverpb__StatusRequest empty = ETCDSERVERPB__STATUS_REQUEST__INIT;
+    CLEANUP(freep) char *why = NULL;
+    struct grpc_channel *channel = grpc_channel_new(c->loop, &conf, &why);
+    struct greeting g = {0};
+
+    if (channel == NULL)
+        return g.marks;
+    grpc_rpc_start(channel, &(struct grpc_rpc_args){.method = &etcd_method_health_check,
+                                                    .request = &empty.base,
+                                                    .asked_field = SERVER_INCARNATION_FIELD,
+                                                    .timeout_ns = c->command_ns,
+                                                    .handler = &handler,
+                                                    .user = &g});
+    while (!g.is_done)
+        loop_run_once(c->loop, 1000);
+    grpc_channel_free(channel);
+    return g.marks;
+}
+
+bool admin_socket_replaces(struct ctl *c, char *socket, char *endpoint)
+{
+    struct marks own, other;
+
+    if (!serves_with_logins(c, socket) || !is_unrestricted(c, endpoint))
+        return false;
+    own = ask_marks(c, socket);
+    other = ask_marks(c, endpoint);
+    return marks_overlap(&own, &other);
+}
