@@ -191,6 +191,7 @@ static void transfer(struct ctl *c, struct grpc_channel *channel, const char *to
                      .request = &request->base,
                      .asked_field = SERVER_INCARNATION_FIELD,
                      .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : 0,
+                     .outage_ns = MAX(c->command_ns, c->dial_ns),
                      .handler = &handler,
                      .user = s,
                  });

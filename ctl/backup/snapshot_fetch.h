@@ -30,7 +30,8 @@ struct snapshot_target {
 };
 
 /* Returns NULL once the file is complete and synced, or else the reason. *ret_version is the
- * server's, or NULL. The caller frees both. Only an explicit --command-timeout limits the time.
+ * server's, or NULL. The caller frees both. Only an explicit --command-timeout limits the time,
+ * once the server serves the call.
  * `ret_lacks_v2` may be NULL; only --allow-missing-v2 makes it true. */
 char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
                      const struct snapshot_target *target, char **ret_version, bool *ret_lacks_v2);

@@ -17,7 +17,7 @@
 #include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
-enum { PAGE_KEYS = 1000, REPORT_MS = 30000, PROBE_MARGIN_NS = 500000000 };
+enum { PAGE_KEYS = 1000, REPORT_MS = 30000 };
 
 struct change {
     struct list link;
@@ -66,42 +66,12 @@ static void source_range(const struct mirror *m, ProtobufCBinaryData *ret_key,
     *ret_end = *m->prefix == '\0' ? ctl_zero_byte() : ctl_prefix_end(*ret_key);
 }
 
-static void on_probe_message(void *user, struct bytes message)
-{
-}
-
-static void on_probe_done(void *user, int code, const char *message)
-{
-}
-
-/* The mirror's own calls wait without a deadline. This one has one, so the channel reports the
- * endpoints that it cannot reach. */
-static void probe(const struct mirror *m, struct grpc_channel *channel)
-{
-    static const struct grpc_rpc_handler handler = {.on_message = on_probe_message,
-                                                    .on_done = on_probe_done};
-    Etcdserverpb__StatusRequest empty = ETCDSERVERPB__STATUS_REQUEST__INIT;
-
-    /* An attempt to connect has to fail first, or there is no cause to report. */
-    grpc_rpc_start(channel, &(struct grpc_rpc_args){.method = &etcd_method_health_check,
-                                                    .request = &empty.base,
-                                                    .timeout_ns = m->c->dial_ns + PROBE_MARGIN_NS,
-                                                    .handler = &handler});
-}
-
-static void probe_both(const struct mirror *m)
-{
-    probe(m, m->to);
-    probe(m, ctl_connect(m->c));
-}
-
 static void on_report(void *user)
 {
     const struct mirror *m = user;
 
     printf("%" PRIu64 "\n", m->total);
     ctl_flush();
-    probe_both(m);
 }
 
 /* ---- the base ---- */
@@ -324,7 +294,6 @@ static int run_make_mirror(struct ctl *c, struct ctl_args *a)
     c->command_ns = 0; /* it waits for a cluster that is away, on either side */
     timer = loop_timer_new(c->loop, "report", on_report, &m);
     loop_timer_start(timer, REPORT_MS, REPORT_MS);
-    probe_both(&m);
     if (revision <= 0)
         revision = copy_base(&m);
     source_range(&m, &watch.key, &watch.range_end);

@@ -261,9 +261,13 @@ static int send_to(struct v2_client *client, struct endpoint *e, const struct v2
 /* A server that cannot answer for the cluster: another one may. */
 static char *server_failure(const struct endpoint *e, const struct v2_answer *answer)
 {
+    static const char to_tls_port[] = "to an HTTPS server";
     json_auto_t *body = NULL;
     const char *message;
 
+    if (answer->status == 400 && answer->body.len > 0 &&
+        memmem(answer->body.data, answer->body.len, to_tls_port, strlen(to_tls_port)) != NULL)
+        return xasprintf("client: %s requires TLS, which needs https:// and --ca-file", e->url);
     if (answer->status / 100 != 5)
         return NULL;
     /* A proxy says why it has no member. */

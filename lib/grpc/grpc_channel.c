@@ -20,6 +20,9 @@
 enum {
     PAUSE_MS_MAX = 3000,
     ADDRESS_MS = 1000, /* for TCP, while a name has further addresses; it grows with the pause */
+    OUTAGE_MARGIN_MS = 500, /* after dial_ms, so that an attempt has failed and has a cause */
+    OUTAGE_CHECK_MS = 1000,
+    OUTAGE_REPEAT_MS = 30000,
 };
 
 /* ---- errors ---- */
@@ -39,6 +42,65 @@ void grpc_error_fini(struct grpc_error *e)
 {
     free(e->message);
     *e = (struct grpc_error){0};
+}
+
+/* ---- outages ---- */
+
+/* A TLS port hangs up on HTTP/2 in plain text, and does not say why. */
+const char *grpc_endpoint_tls_hint(const struct endpoint *e)
+{
+    return e->up && !e->is_ready && !e->at.tls && !e->at.local
+               ? "; the server may require TLS, which needs https:// and its CA certificate"
+               : "";
+}
+
+/* etcd's client tunnels through that proxy to all hosts but its own. */
+static bool is_meant_for_http_proxy(const struct endpoint *e)
+{
+    const char *lower = getenv("https_proxy"), *upper = getenv("HTTPS_PROXY");
+
+    return ((lower != NULL && *lower != '\0') || (upper != NULL && *upper != '\0')) &&
+           !e->at.local && strcmp(e->at.host, "localhost") != 0 && strcmp(e->at.host, "::1") != 0 &&
+           strncmp(e->at.host, "127.", 4) != 0;
+}
+
+void grpc_endpoint_report(const struct endpoint *e, const char *why)
+{
+    CLEANUP(freep) char *text = xasprintf(
+        "%s%s", why,
+        !e->is_ready && is_meant_for_http_proxy(e) ? "; https_proxy is set, but is not used" : "");
+
+    if (e->channel->on_unreachable != NULL)
+        e->channel->on_unreachable(e->at.text, text);
+}
+
+bool grpc_channel_report_outage(const struct grpc_channel *channel)
+{
+    for (size_t i = 0; i < channel->endpoint_count; i++)
+        if (channel->endpoints[i].is_ready && channel->endpoints[i].refusal == NULL)
+            return false;
+    for (size_t i = 0; i < channel->endpoint_count; i++) {
+        const struct endpoint *e = &channel->endpoints[i];
+
+        grpc_endpoint_report(e, e->is_ready        ? e->refusal
+                                : e->error != NULL ? e->error
+                                                   : "no response in time");
+    }
+    return true;
+}
+
+static void on_outage(void *user)
+{
+    struct grpc_channel *channel = user;
+
+    loop_timer_start(channel->outage,
+                     grpc_channel_report_outage(channel) ? OUTAGE_REPEAT_MS : OUTAGE_CHECK_MS, 0);
+}
+
+void grpc_channel_expect_response(struct grpc_channel *channel)
+{
+    if (channel->on_unreachable != NULL && !loop_timer_active(channel->outage))
+        loop_timer_start(channel->outage, channel->dial_ms + OUTAGE_MARGIN_MS, 0);
 }
 
 /* ---- endpoints ---- */
@@ -77,6 +139,8 @@ static void on_settings(void *user, struct http_client *http)
     struct endpoint *e = user;
 
     e->is_ready = true;
+    free(TAKE(e->error));
+    free(TAKE(e->refusal));
     grpc_calls_start(e->channel);
 }
 
@@ -112,8 +176,9 @@ static void on_disconnected(void *user, struct http_client *http, int error)
                                  "failed: %s\"",
                                  tls_error);
         else if (was_up) /* with TLS 1.3 that is how a refused certificate looks */
-            e->error = xasprintf("connection error: desc = \"error reading server preface: %s\"",
-                                 error == 0 ? "EOF" : why);
+            e->error = xasprintf("connection error: desc = \"error reading server preface: %s\"%s",
+                                 error == 0 ? "EOF" : why,
+                                 error != -ETIMEDOUT ? grpc_endpoint_tls_hint(e) : "");
         else
             e->error = xasprintf("connection error: desc = \"transport: Error while dialing: dial "
                                  "%s: connect: %s\"",
@@ -189,6 +254,7 @@ struct grpc_channel *grpc_channel_new(struct loop *loop, const struct grpc_chann
     channel->keepalive_timeout_ms = conf->keepalive_timeout_ms;
     channel->user_agent = conf->user_agent;
     channel->on_unreachable = conf->on_unreachable;
+    channel->outage = loop_timer_new(loop, "outage", on_outage, channel);
     channel->request_bytes_max =
         conf->request_bytes_max != 0 ? conf->request_bytes_max : GRPC_REQUEST_BYTES_DEFAULT;
     channel->answer_bytes_max =
@@ -232,10 +298,11 @@ void grpc_channel_free(struct grpc_channel *channel)
         loop_timer_free(e->timer);
         http_endpoint_fini(&e->at);
         free(e->error);
+        free(e->refusal);
     }
     free(channel->endpoints);
     free(channel->tls_name);
-    free(channel->reported_refusal);
+    loop_timer_free(channel->outage);
     free(channel->token);
     free(channel->user);
     free(channel->password);

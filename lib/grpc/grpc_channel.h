@@ -35,8 +35,8 @@ struct grpc_channel_conf {
     uint64_t request_bytes_max;                  /* of one request; 0: GRPC_REQUEST_BYTES_DEFAULT */
     uint64_t answer_bytes_max;                   /* of one message; 0: INT32_MAX */
     const char *user_agent;                      /* required; borrowed */
-    /* Called for each endpoint that is down when a call reaches its deadline without a connection,
-     * and for a proxy without members that a call keeps waiting for. May be NULL. */
+    /* Says why an endpoint does not serve: when a call reaches its deadline without a connection,
+     * and again and again while no endpoint serves a call without a deadline. May be NULL. */
     void (*on_unreachable)(const char *endpoint, const char *why);
 };
 
@@ -74,8 +74,9 @@ struct grpc_rpc_args {
     const ProtobufCMessage *request; /* NULL: none yet (streams) */
     bool stream;                     /* more requests follow; is never sent again by itself */
     bool require_leader;
-    const char *asked_field;   /* NULL, or a header to send with the value "?"; borrowed */
-    uint64_t timeout_ns;       /* 0: none. One that is over before it began sends nothing */
+    const char *asked_field; /* NULL, or a header to send with the value "?"; borrowed */
+    uint64_t timeout_ns;     /* 0: none. One that is over before it began sends nothing */
+    uint64_t outage_ns; /* without a timeout: it fails once no endpoint serves after this time */
     uint64_t answer_bytes_max; /* if it is lower than the channel's; 0: that one */
     const struct grpc_rpc_handler *handler;
     void *user;

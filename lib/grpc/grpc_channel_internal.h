@@ -23,7 +23,8 @@ struct endpoint {
     bool up, answers;           /* it took the connection; it said something on it */
     struct loop_timer *timer;   /* the pause after a failure, or ADDRESS_MS */
     uint64_t pause_ms;
-    char *error; /* of the last attempt */
+    char *error;   /* of the last attempt */
+    char *refusal; /* the last call's status, if that was Unavailable */
 };
 
 struct grpc_channel {
@@ -38,7 +39,7 @@ struct grpc_channel {
     char *token, *user, *password;
     const char *user_agent;
     void (*on_unreachable)(const char *endpoint, const char *why);
-    char *reported_refusal;
+    struct loop_timer *outage; /* runs from the start of a call without a deadline to a response */
     bool token_expired, renewing;
     struct list waiting; /* struct grpc_rpc.link */
     struct list started;
@@ -57,7 +58,7 @@ struct grpc_rpc {
     struct buf answer;
     uint64_t answer_bytes_max;
     uint64_t deadline_ns;     /* by loop_clock_ns; 0: none */
-    struct loop_timer *timer; /* wakes the loop at the deadline */
+    struct loop_timer *timer; /* for the deadline, or for outage_ns */
     struct loop_timer *retry;
     bool stream, finished, require_leader, answered, had_token;
     const char *asked_field;
@@ -70,6 +71,13 @@ struct grpc_rpc {
 
 /* grpc_channel.c */
 struct endpoint *grpc_endpoint_pick(struct grpc_channel *channel);
+/* What to add to the error of a connection that has ended; may be "". */
+const char *grpc_endpoint_tls_hint(const struct endpoint *e);
+void grpc_endpoint_report(const struct endpoint *e, const char *why); /* to on_unreachable */
+/* Returns whether no endpoint serves, and reports each one's reason in that case. */
+bool grpc_channel_report_outage(const struct grpc_channel *channel);
+/* Has outages reported until the next response message. */
+void grpc_channel_expect_response(struct grpc_channel *channel);
 
 /* grpc_rpc.c */
 void grpc_call_destroy(struct grpc_rpc *call);

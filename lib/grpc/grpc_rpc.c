@@ -35,6 +35,8 @@ static void call_wait(struct grpc_rpc *call)
     struct grpc_channel *channel = call->channel;
     bool needs_login = channel->token_expired && call->method != &etcd_method_authenticate;
 
+    if (call->deadline_ns == 0)
+        grpc_channel_expect_response(channel);
     call->endpoint = NULL;
     list_remove(&call->link);
     list_push_back(needs_login ? &channel->renewal : &channel->waiting, &call->link);
@@ -90,15 +92,23 @@ static void on_deadline(void *user)
     struct grpc_rpc *call = user;
     struct grpc_channel *channel = call->channel;
 
-    if (call->http == NULL && channel->on_unreachable != NULL) {
+    if (call->http == NULL) {
         for (size_t i = 0; i < channel->endpoint_count; i++) {
             const struct endpoint *e = &channel->endpoints[i];
 
             if (!e->up && e->error != NULL)
-                channel->on_unreachable(e->at.text, e->error);
+                grpc_endpoint_report(e, e->error);
         }
     }
     call_done(call, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
+}
+
+static void on_outage_limit(void *user)
+{
+    struct grpc_rpc *call = user;
+
+    if (!call->answered && grpc_channel_report_outage(call->channel))
+        call_done(call, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
 }
 
 static void frame_append(struct buf *out, const ProtobufCMessage *message)
@@ -145,6 +155,9 @@ static void on_http_data(void *user, struct http_call *http, struct bytes data)
         if (!grpc_frame_next(&rest, &message))
             break;
         call->answered = true;
+        free(TAKE(call->endpoint->refusal));
+        if (call->deadline_ns == 0)
+            loop_timer_stop(call->channel->outage);
         // cppcheck-suppress nullPointerRedundantCheck ; the callback may clear the handler
         call->handler->on_message(call->user, message);
         if (call->handler == NULL)
@@ -190,25 +203,17 @@ static void on_retry(void *user)
     grpc_calls_start(call->channel);
 }
 
-/* Retries would hide why a proxy has no member. A call's deadline reports it; a stream, a call
- * without a deadline and a login on their behalf may never end, so it is reported at once. */
-static void note_refusal(struct grpc_rpc *call, const char *message, bool is_retried)
+/* Retries would hide why a member does not serve, or why a proxy has no member. */
+static void note_refusal(struct grpc_rpc *call, int code, const char *message)
 {
-    struct grpc_channel *channel = call->channel;
-
     free(TAKE(call->last_refusal));
-    if (message == NULL ||
-        strncmp(message, PROXY_NO_MEMBER_TEXT, strlen(PROXY_NO_MEMBER_TEXT)) != 0)
+    free(TAKE(call->endpoint->refusal));
+    if (code != GRPC_UNAVAILABLE || message == NULL)
         return;
-    call->last_refusal = xstrdup(message);
-    if (!call->stream && !(is_retried && (call->deadline_ns == 0 || channel->renewing)))
-        return;
-    if (channel->on_unreachable == NULL ||
-        (channel->reported_refusal != NULL && strcmp(channel->reported_refusal, message) == 0))
-        return;
-    free(channel->reported_refusal);
-    channel->reported_refusal = xstrdup(message);
-    channel->on_unreachable(call->endpoint->at.text, message);
+    if (call->endpoint->is_ready)
+        call->endpoint->refusal = xstrdup(message);
+    if (strncmp(message, PROXY_NO_MEMBER_TEXT, strlen(PROXY_NO_MEMBER_TEXT)) == 0)
+        call->last_refusal = xstrdup(message);
 }
 
 static void call_again(struct grpc_rpc *call)
@@ -277,14 +282,15 @@ static void on_http_closed(void *user, struct http_call *http, int error)
             return;
         }
         code = GRPC_UNAVAILABLE;
-        message = xstrdup("error reading from server: EOF");
+        message =
+            xasprintf("error reading from server: EOF%s", grpc_endpoint_tls_hint(call->endpoint));
     }
     outcome = message != NULL ? grpc_outcome_of_text(bytes_str(message)) : -1;
     if (outcome == OUT_NOT_SUPPORTED_FOR_LEARNER)
         may_retry = call->channel->endpoint_count > 1;
     else
         may_retry = code == GRPC_UNAVAILABLE && reads;
-    note_refusal(call, message, may_retry);
+    note_refusal(call, code, message);
     if (may_retry && !call->stream && !call->answered) {
         call_again(call);
         return;
@@ -380,6 +386,10 @@ struct grpc_rpc *grpc_rpc_start(struct grpc_channel *channel, const struct grpc_
         call->deadline_ns = loop_clock_ns() + args->timeout_ns;
         call->timer = loop_timer_new(channel->loop, "deadline", on_deadline, call);
         loop_timer_start(call->timer, loop_ms_from_ns(args->timeout_ns), 0);
+    } else if (args->outage_ns != 0) {
+        call->timer = loop_timer_new(channel->loop, "outage limit", on_outage_limit, call);
+        loop_timer_start(call->timer, loop_ms_from_ns(args->outage_ns),
+                         loop_ms_from_ns(args->outage_ns));
     }
     if (call->requests.len > channel->request_bytes_max + GRPC_PREFIX_BYTES) {
         call->retry = loop_timer_new(channel->loop, "too large", on_request_too_large, call);

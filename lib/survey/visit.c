@@ -112,6 +112,10 @@ static void enter(struct visit *v, const char *url)
         v->read_error = pool_printf(&v->checkup->survey->pool, "%s", knock.contact.why);
         return;
     }
+    if (knock.error_text != NULL && strstr(knock.error_text, "to an HTTPS server") != NULL) {
+        v->read_error = "the server requires TLS, which needs https:// and its CA certificate";
+        return;
+    }
     channel = connect_to(v, url, &error);
     range.key = (ProtobufCBinaryData){sizeof(key) - 1, key};
     answer = ask(v, channel, &etcd_method_range, &range, &error);
