@@ -284,25 +284,22 @@ static bool has_member(const struct bbolt_bucket *members, uint64_t id)
 bool backup_source_is_foreign(struct ctl *c, const struct snapshot_file *file)
 {
     const Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
-    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
     struct bbolt_bucket root = bbolt_root(&file->db), members;
-    const Etcdserverpb__MemberListResponse *r;
+    Etcdserverpb__MemberListResponse *r;
     bool has_ids = false, is_shared = false;
-    ProtobufCMessage *response;
     struct bbolt_cursor cursor;
     struct bbolt_item item;
 
     if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_MEMBERS]), &members) != 0)
         return false;
     bbolt_cursor_init(&cursor, &members);
-    if (bbolt_cursor_next(&cursor, &item) != 1 ||
-        ctl_try(c, &etcd_method_member_list, &request, &response, &error) != 0)
+    if (bbolt_cursor_next(&cursor, &item) != 1)
         return false;
-    r = (const Etcdserverpb__MemberListResponse *)(void *)response;
+    r = ctl_ask(c, &etcd_method_member_list, &request);
     for (size_t i = 0; i < r->n_members; i++) {
         has_ids = has_ids || r->members[i]->id != 0;
         is_shared = is_shared || has_member(&members, r->members[i]->id);
     }
-    ctl_answer_free(response);
+    ctl_answer_free(r);
     return has_ids && !is_shared;
 }

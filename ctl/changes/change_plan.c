@@ -426,10 +426,6 @@ int change_plan_run(struct change_plan *p, const struct change_plan_origin *orig
         refuse(p, origin, total, refusal);
     else
         warn_of_quota(p);
-    if (origin->is_foreign)
-        fputs("Warning: none of this cluster's members is in the backup. It is of another cluster, "
-              "or older than a restore or the replacement of all members.\n",
-              stderr);
     if (total > 0 && !p->is_dry && !ctl_args_bool(p->c->args, "yes"))
         confirm(total);
     if (!p->is_dry && (total > 0 || p->c->format == CTL_FORMAT_JSON))

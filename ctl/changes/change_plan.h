@@ -48,7 +48,6 @@ struct change_plan_origin {
      * deleted after present_revision, or after --unchanged-since. NULL: such keys are written. */
     const struct key_range *range;
     const char *input; /* what has the wanted values; NULL: the cluster's history */
-    bool is_foreign;   /* The wanted keys seem to be another cluster's. */
 };
 
 /* Prints the counts, asks, writes, prints the result and frees the plan. Returns the exit status. */

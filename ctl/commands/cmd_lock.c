@@ -133,10 +133,9 @@ static void check_lock_args(const struct ctl_args *a)
                 "lock takes a lock name argument and an optional command to execute");
     if (ctl_args_int(a, "wait-timeout") < 0 || grace < 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "--wait-timeout and --stop-grace cannot be negative");
-    if (ctl_args_bool(a, "stop-on-loss") && a->argc == 1)
-        ctl_die(CTL_EXIT_BAD_ARGS, "--stop-on-loss needs a command");
-    if (ctl_args_given(a, "stop-grace") && !ctl_args_bool(a, "stop-on-loss"))
-        ctl_die(CTL_EXIT_BAD_ARGS, "--stop-grace needs --stop-on-loss");
+    if (ctl_args_given(a, "stop-grace") && (a->argc == 1 || !ctl_args_bool(a, "stop-on-loss")))
+        ctl_die(CTL_EXIT_BAD_ARGS,
+                "--stop-grace needs a command, and excludes --stop-on-loss=false");
     /* A keep-alive is due after a third of the TTL, and needs time for its response. */
     if (grace > 0 && (double)grace * 2 > (double)ctl_args_int(a, "ttl") * 1e9)
         ctl_die(CTL_EXIT_BAD_ARGS, "--stop-grace is at most half of --ttl");
@@ -161,13 +160,18 @@ static int run_lock(struct ctl *c, struct ctl_args *a)
 }
 
 static const struct ctl_flag lock_flags[] = {
-    CTL_INT("ttl", "10", "TTL in seconds of the lease that holds the lock"),
+    /* An outage of 11 s then passes without a SIGTERM: enough for an election, or for the
+     * connection's pings to leave a member that hangs. */
+    CTL_INT("ttl", "30", "TTL in seconds of the lease that holds the lock"),
     {.name = "wait-timeout",
      .type = CTL_FLAG_DURATION,
      .initial = "0s",
      .usage = "if given, exit with 75 unless the lock is acquired within this time; 0s tries once"},
-    CTL_BOOL("stop-on-loss",
-             "stop the command before the lock can expire or when it is deleted, and exit with 76"),
+    {.name = "stop-on-loss",
+     .type = CTL_FLAG_BOOL,
+     .initial = "true",
+     .usage =
+         "stop the command before the lock can expire or when it is deleted, and exit with 76"},
     {.name = "stop-grace",
      .type = CTL_FLAG_DURATION,
      .initial = "0s",

@@ -1,4 +1,5 @@
 /* revert: joins the keys of an earlier state with the present ones, and hands them to a plan. */
+#include <stdio.h>
 #include <stdlib.h>
 #include "ctl/changes/change_plan.h"
 #include "ctl/backup/key_source.h"
@@ -30,6 +31,19 @@ static void check_access(struct ctl *c, struct key_range range)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
 }
 
+static void check_cluster(struct ctl *c, const struct snapshot_file *file)
+{
+    static const char text[] =
+        "none of this cluster's members is in the backup, so it is of another cluster, or older "
+        "than a restore or the replacement of all members. To use it, add --allow-other-cluster";
+
+    if (ctl_args_bool(c->args, "allow-other-cluster") || !backup_source_is_foreign(c, file))
+        return;
+    if (!ctl_args_bool(c->args, "dry-run"))
+        ctl_die(CTL_EXIT_ERROR, "%s", text);
+    fprintf(stderr, "Warning: %s.\n", text);
+}
+
 static int run_revert(struct ctl *c, struct ctl_args *a)
 {
     const struct key_range range = key_range_of_args(a);
@@ -46,12 +60,13 @@ static int run_revert(struct ctl *c, struct ctl_args *a)
         check_access(c, range); /* before a download that may be long */
     }
     key_source_init(&earlier, c, range);
+    if (earlier.snapshot != NULL)
+        check_cluster(c, &earlier.file);
     now = range_reader_new(c, range, 0,
                            origin.input == NULL ? KEY_SOURCE_REMEDY
                                                 : "run the command with --from again");
     origin.wanted_revision = earlier.revision;
     origin.present_revision = range_reader_revision(now);
-    origin.is_foreign = earlier.snapshot != NULL && backup_source_is_foreign(c, &earlier.file);
     join(&earlier, now, plan);
     range_reader_free(now);
     key_source_fini(&earlier);
@@ -61,6 +76,7 @@ static int run_revert(struct ctl *c, struct ctl_args *a)
 static const struct ctl_flag flags[] = {
     CHANGE_PLAN_FLAGS,
     BACKUP_SOURCE_FLAGS,
+    CTL_BOOL("allow-other-cluster", "accept a backup that has none of this cluster's members"),
     CTL_BOOL("delete-newer", "also delete keys that did not exist then"),
     CTL_BOOL("from-key", "revert all keys from <key> on, in byte order"),
     CTL_BOOL("overwrite", "also overwrite keys that have another value now"),

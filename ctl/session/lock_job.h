@@ -1,5 +1,5 @@
 /*
- * The command of `lock --stop-on-loss`: a process group that ends before the lock's lease can have
+ * The command of `lock`: a process group that ends before the lock's lease can have
  * expired, and soon after the lock's key is deleted.
  */
 #ifndef CONCLAVE_CTL_LOCK_JOB_H

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pty
+import re
 import select
 import signal
 import subprocess
@@ -69,8 +70,8 @@ def test_wait_timeout():
         for login in ([], ["--user=a:b"]):
             refused(ctl(member, *login, "lock", "--wait-timeout=300ms", "l", "true"), 75, "deadline exceeded")
         member.thaw()
-        for words in (["--wait-timeout=-1s"], ["--stop-on-loss"], ["--stop-grace=1s", "true"],
-                      ["--stop-on-loss", "--stop-grace=6s", "true"]):
+        for words in (["--wait-timeout=-1s"], ["--stop-grace=1s"], ["--stop-on-loss=false", "--stop-grace=1s", "true"],
+                      ["--stop-grace=16s", "true"]):
             refused(ctl(member, "lock", "l", *words), 128, "--")
 
 
@@ -113,15 +114,15 @@ def test_holder_notices_that_its_key_is_gone():
                 expect(f"{words[0]} fails, with {errors!r}", (process.returncode, reason in errors), (1, True))
                 expect("no lease is left", leases(member), [])
         done = ctl(member, "lock", "l", "--", *command_line(member, "del", "--prefix", "l/"))
-        expect(f"a deletion, with {done.stderr}", (done.returncode, b"key was deleted" in done.stderr), (1, True))
+        expect(f"a deletion, with {done.stderr}", (done.returncode, b"key was deleted" in done.stderr), (76, True))
         expect("an ordinary release is silent", ctl(member, "lock", "l", "true").stderr, b"")
 
 
 def test_restored_key_does_not_hide_a_deletion():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
-        done = ctl(member, "lock", "l", "--", "sh", "-c", '"$@" del $ETCD_LOCK_KEY && "$@" put $ETCD_LOCK_KEY v', "sh",
-                   *command_line(member))
+        done = ctl(member, "lock", "--stop-on-loss=false", "l", "--", "sh", "-c",
+                   '"$@" del $ETCD_LOCK_KEY && "$@" put $ETCD_LOCK_KEY v', "sh", *command_line(member))
         refused(done, 1, "key was deleted")
 
 
@@ -153,11 +154,11 @@ def test_stops_when_taken_away():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
         for take in (lambda: ["del", "--prefix", "l/"], lambda: ["lease", "revoke", *leases(member)]):
-            with holder(member, "--stop-on-loss", "--ttl=600", "--stop-grace=1s") as (process, pids):
+            with holder(member, "--ttl=600", "--stop-grace=1s") as (process, pids):
                 must(member, *take())
                 expect("SIGTERM came first", expect_stopped(process, pids, "was deleted"), "TERM\n")
             until("the lease is gone", lambda: not leases(member))
-        with holder(member, "--stop-on-loss", "--ttl=600", script="echo $$; exec sleep 300") as (process, pids):
+        with holder(member, "--ttl=600", script="echo $$; exec sleep 300") as (process, pids):
             process.send_signal(signal.SIGSTOP)
             member.stop()
             member.start()
@@ -166,16 +167,34 @@ def test_stops_when_taken_away():
                 client.call("KV/Compact", pb.CompactionRequest(revision=client.put("k", "v").header.revision))
             process.send_signal(signal.SIGCONT)
             expect_stopped(process, pids, "was deleted")
-        with holder(member, "--ttl=9") as (process, pids):
+        with holder(member, "--stop-on-loss=false", "--ttl=9") as (process, pids):
             must(member, "lease", "revoke", *leases(member))
-            expect("the default reports the loss", "session expired" in process.stderr.readline())
-            throughout("the default leaves the command running", lambda: all(map(is_alive, pids)), 1)
+            expect("it reports the loss", "session expired" in process.stderr.readline())
+            throughout("it leaves the command running", lambda: all(map(is_alive, pids)), 1)
+
+
+def test_command_outlasts_an_election():
+    with Cluster(3) as cluster:
+        leader = cluster.start().wait_leader()
+        follower = cluster.followers()[0]
+        with holder(follower, script="echo $$; exec sleep 300") as (process, pids):
+            lease, = leases(follower)
+            leader.crash()
+            remaining = []
+
+            def is_renewed():
+                found = re.search(r"remaining\((\d+)s", ctl(follower, "lease", "timetolive", lease).stdout.decode())
+                remaining.extend([int(found[1])] if found else [])
+                return remaining and remaining[-1] > min(remaining)
+
+            until("a renewal under the new leader", is_renewed, 60, 0.5)
+            expect("the command runs", (process.poll(), is_alive(pids[0])), (None, True))
 
 
 def test_stops_before_the_next_holder():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
-        with holder(member, "--stop-on-loss", "--ttl=12", "--stop-grace=1s") as (process, pids):
+        with holder(member, "--ttl=12", "--stop-grace=1s") as (process, pids):
             throughout("a renewed lock keeps its command", lambda: all(map(is_alive, pids)), 12)
             member.freeze()
             expect_stopped(process, pids, "not renewed in time")
@@ -186,7 +205,7 @@ def test_stops_before_the_next_holder():
 def test_stops_without_conclavectl(name):
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
-        with holder(member, "--stop-on-loss", "--ttl=15") as (process, pids):
+        with holder(member, "--ttl=15") as (process, pids):
             process.send_signal(signal.Signals[name])
             states = must(member, "lock", "l", "--", "sh", "-c", f"ps -o stat= -p {pids[0]},{pids[1]}; true")
             expect("what the next holder finds running", [s for s in states.split() if s[0] != "Z"], [])

@@ -284,6 +284,12 @@ def snapshots(cluster, client):
     (directory / "other.db").write_bytes(data[:-32].replace(own := b"%x" % cluster.members[0].id, b"f" * len(own)))
     run = revert(cluster.members, "/s/", "--dry-run", "--skip-hash-check", "--from", directory / "other.db").end()
     expect(f"a backup with other members: {run.err}", "another cluster" in run.err)
+    delete(client, b"/s/", prefix=True)
+    words = ["--yes", "--skip-hash-check", "--from", directory / "other.db"]
+    expect("the refusal", "--allow-other-cluster" in revert(cluster.members, "/s/", *words).end(1).err)
+    expect("the keys after it", contents(client, "/s/"), {})
+    revert(cluster.members, "/s/", "--allow-other-cluster", *words).end()
+    expect("the keys after the choice", contents(client, "/s/"), values)
 
 
 def own_permissions(cluster, client):

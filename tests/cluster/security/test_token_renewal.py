@@ -61,7 +61,7 @@ class Commands:
             return Command(stack, node, ANN, *args)
 
         self.node, self.name, self.rounds = node, name, []
-        self.holder = start("lock", "--ttl=9", f"{name}-lock", "--", "sh", "-c", "echo holding; cat")
+        self.holder = start("lock", "--stop-on-loss=false", "--ttl=9", f"{name}-lock", "--", "sh", "-c", "echo holding; cat")
         self.leader = start("elect", f"{name}-election", "first")
         self.observer = start("elect", "-l", f"{name}-election")
         self.watch = start("watch", "--rev=1", f"{name}-from/k")
@@ -140,7 +140,8 @@ def test_commands_report_a_lost_lease(target):
     with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster, contextlib.ExitStack() as stack:
         m = cluster.members[0]
         for ttl in 3, 600:  # The next renewal notices the loss, or only the release does.
-            holder = Command(stack, m, "lock", f"--ttl={ttl}", "l", "--", "sh", "-c", "echo $ETCD_LOCK_KEY; cat")
+            holder = Command(stack, m, "lock", "--stop-on-loss=false", f"--ttl={ttl}", "l", "--",
+                             "sh", "-c", "echo $ETCD_LOCK_KEY; cat")
             holder.wait_for("l/")
             must(m, "lease", "revoke", holder.output().split()[0][2:])
             if ttl == 3:
@@ -164,7 +165,7 @@ def test_commands_report_a_lost_lease(target):
 def test_lock_command_succeeds_although_the_release_fails(target):
     with Cluster(target, 1, ["--child-watchdog-timeout=10m"]).start() as cluster, contextlib.ExitStack() as stack:
         m = cluster.members[0]
-        holder = Command(stack, m, "lock", "--ttl=3", "l", "--", "sh", "-c", "echo holding; cat")
+        holder = Command(stack, m, "lock", "--stop-on-loss=false", "--ttl=3", "l", "--", "sh", "-c", "echo holding; cat")
         holder.wait_for("holding")
         stack.callback(m.resume, m.pause(["gatewayd"]))
         holder.process.stdin.close()
