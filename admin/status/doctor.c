@@ -32,6 +32,12 @@ static void check_this_host(struct checkup *d)
     checkup_add(d, GRADE_FAILED, 0, "%s", d->host->failure)->advice = d->host->failure_advice;
 }
 
+static void check_validity(struct checkup *d)
+{
+    if (d->host->config_error != NULL)
+        checkup_add(d, GRADE_WARNING, 1, "%s", d->host->config_error);
+}
+
 static void check_way_back(struct checkup *d)
 {
     CLEANUP(freep) char *outage = return_describe_outage(admin_socket(&d->host->settings));
@@ -278,6 +284,11 @@ static const struct check checks_of_host[] = {
     {"members", .run_each = check_peer_port},
     /* Warns if other hosts can use this host's proxy with neither a certificate nor a login. */
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
+    /* Warns if the configuration file is invalid. The other checks then use the settings with which
+     * the member has started. */
+    {"config", .run = check_validity,
+     .advice = "Correct /etc/conclave/conclave.yml now, because the member cannot start with it.",
+     .pod_advice = "Correct the Helm values."},
     /* Warns if `force-new-cluster` is still set, or if the sandbox of the systemd unit makes the
      * data directory or the WAL directory read-only. */
     {"config", .run = check_file, .advice = ADVICE_CONFIG,
@@ -414,8 +425,10 @@ static int run_doctor(const struct ctl_args *args)
         return EXIT_BAD_FLAG;
     }
     if (!ctl_args_bool(args, "local")) {
-        if (host_survey_run(&s, args) < 0)
-            return -1;
+        int r = host_survey_run(&s, args);
+
+        if (r != 0)
+            return r;
         if (s.failure != NULL) /* A host that cannot talk to the cluster would blame the members. */
             checkup_run(&d, checks_of_failed_host);
         else if (examine(&d, &s) < 0)
@@ -426,14 +439,16 @@ static int run_doctor(const struct ctl_args *args)
     return report_print(&d, admin_wants_json());
 }
 
-static const struct ctl_flag flags[] = {DOCTOR_FLAGS, HOST_SURVEY_FLAG("3s"), {0}};
+static const struct ctl_flag flags[] = {DOCTOR_FLAGS, HOST_SURVEY_FLAG("5s"), {0}};
 
 const struct admin_command admin_doctor = {
-    .cli = {.use = "doctor",
-            .summary = "Check the cluster and this host, and give advice",
-            .description =
-                "The exit status is 0 if all is well, 1 for warnings and 2 for failures.",
-            .flags = flags},
+    .cli =
+        {.use = "doctor",
+         .summary = "Check the cluster and this host, and give advice",
+         .description =
+             "The exit status is 0 if all is well, 1 for warnings and 2 for failures. It is 3 if\n"
+             "you may not read this host's files.",
+         .flags = flags},
     .run = run_doctor,
     .runs_on_copy = true,
 };

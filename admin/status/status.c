@@ -367,16 +367,17 @@ static int run_status(const struct ctl_args *args)
 {
     CLEANUP(host_survey_fini) struct host_survey s = {0};
     CLEANUP(buf_fini) struct buf screen = BUF_INIT;
+    int r = host_survey_run(&s, args);
 
-    if (host_survey_run(&s, args) < 0)
-        return -1;
+    if (r != 0)
+        return r;
     status_assess(&s);
     put_screen(&screen, &s);
     admin_result(to_json(&s), "%.*s", (int)screen.len - 1, (const char *)screen.data);
     return (int)s.cluster.verdict;
 }
 
-static const struct ctl_flag flags[] = {HOST_SURVEY_FLAG("1300ms"), {0}};
+static const struct ctl_flag flags[] = {HOST_SURVEY_FLAG("5s"), {0}};
 
 const struct admin_command admin_status = {
     .cli =
@@ -384,7 +385,7 @@ const struct admin_command admin_status = {
          .summary = "Show the members and the state of the cluster",
          .description =
              "The exit status is 0 if the cluster is healthy, 1 if it is degraded, and 2 if it has\n"
-             "no quorum, is split or has an alarm.",
+             "no quorum, is split or has an alarm. It is 3 if you may not read this host's files.",
          .flags = flags},
     .run = run_status,
     .runs_on_copy = true,

@@ -78,7 +78,8 @@ const struct source *status_trust_failure(const struct host_survey *s,
     bool runs = m->facts != NULL || (m->is_available && m->ports[PORT_CLIENT] != NULL &&
                                      m->ports[PORT_CLIENT]->contact.reach == REACH_REFUSES);
 
-    if (port == NULL || port->contact.reach == REACH_RESPONDS || !runs || m->listed->is_learner)
+    if (port == NULL || port->contact.reach == REACH_RESPONDS || source_had_no_time(port) ||
+        !runs || m->listed->is_learner)
         return NULL;
     /* A new member opens the port when it has the CA key. */
     FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
@@ -153,6 +154,8 @@ void status_assess(struct host_survey *s)
         problems_add_text(
             cluster, STATUS_DEGRADED,
             pool_take(&cluster->pool, return_describe_next(&adoption, admin_socket(&s->settings))));
+    if (s->config_error != NULL)
+        problems_add_text(cluster, STATUS_DEGRADED, s->config_error);
     places = placement_list_problems(&cluster->pool, &s->settings, &s->overview);
     FOR_EACH(problem, places.items, places.count)
         problems_add_text(cluster, STATUS_DEGRADED, *problem);

@@ -4,6 +4,7 @@
  */
 #include "admin/status/status_survey.h"
 
+#include <errno.h>
 #include <limits.h>
 #include <pthread.h>
 #include <stdlib.h>
@@ -26,6 +27,7 @@
 #include "lib/util/xmalloc.h"
 
 enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000, GRACE_MS = 2000 };
+enum { EXIT_NO_PERMISSION = 3 };
 
 /* ---- whom to ask ---- */
 
@@ -332,13 +334,49 @@ static int fail_without_config(void)
         trust_role_name(host.role), host.name, host.cluster, admin_path(ADMIN_CONFIG));
 }
 
+static bool is_forbidden(const char *path)
+{
+    return *path != '\0' && access(path, R_OK) != 0 && errno == EACCES;
+}
+
+/* Such a user has learned nothing about the cluster, so the status is none of the verdicts. */
+static int fail_without_permission(const char *path)
+{
+    admin_fail("this user may not read %s; run the command as root", path);
+    return EXIT_NO_PERMISSION;
+}
+
+/* The member keeps running with the file that it has started with. */
+static int load_settings(struct host_survey *s)
+{
+    CLEANUP(freep) char *why = NULL;
+
+    if (admin_settings_try(NULL, &s->settings, &why) == 0)
+        return 0;
+    if (!admin_settings_at_start(&s->settings) && access(admin_path(ADMIN_SOCKET), W_OK) != 0)
+        return admin_fail_usage("%s", why);
+    s->config_error = pool_printf(&s->cluster.pool, "%.*s", (int)strcspn(why, "\n"), why);
+    return 0;
+}
+
 int host_survey_run(struct host_survey *s, const struct ctl_args *args)
 {
     int64_t timeout_ms = ctl_args_int(args, "timeout") / NS_PER_MS;
+    const char *key;
 
     if (timeout_ms < 1 || timeout_ms > TIMEOUT_MS_MAX)
         return admin_fail_usage("--timeout must be between 1ms and 10m");
-    return host_survey_within(s, timeout_ms);
+    if (is_forbidden(admin_path(ADMIN_CONFIG)))
+        return fail_without_permission(admin_path(ADMIN_CONFIG));
+    if (!admin_config_exists())
+        return fail_without_config();
+    if (load_settings(s) < 0)
+        return -1;
+    key = probe_tls(&s->settings, PORT_CLIENT).key;
+    if (is_forbidden(key))
+        return fail_without_permission(key);
+    ask(s, timeout_ms);
+    return 0;
 }
 
 int host_survey_within(struct host_survey *s, int64_t timeout_ms)

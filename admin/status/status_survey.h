@@ -18,6 +18,7 @@ struct host_survey {
     /* Why this host cannot talk to the cluster. Then nothing else is reported. */
     const char *failure, *failure_advice;
     bool is_removed;
+    const char *config_error; /* `settings` then has those of the member's start, or none. */
 
     /* With managed certificates: */
     struct overview overview; /* Its report of a removal includes what only the survey shows. */
@@ -33,7 +34,8 @@ struct host_survey {
         .usage = "how long to wait for the other hosts"                                            \
     }
 
-/* `args` has HOST_SURVEY_FLAG. A failure is reported with admin_fail. */
+/* `args` has HOST_SURVEY_FLAG. A failure is reported with admin_fail, and the result is then what
+ * the command has to return. An invalid configuration is no failure while the member runs. */
 int host_survey_run(struct host_survey *s, const struct ctl_args *args);
 int host_survey_within(struct host_survey *s, int64_t timeout_ms);
 /* Fills only `cluster`, and looks for the members wherever this host has heard of them, even if its

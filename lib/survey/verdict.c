@@ -17,6 +17,12 @@ void problems_add_text(struct survey *s, enum status_verdict verdict, const char
     s->verdict = MAX(s->verdict, verdict);
 }
 
+bool source_had_no_time(const struct source *s)
+{
+    return s->contact.reach == REACH_NONE && !s->is_asked && !s->is_relayed &&
+           !s->contact.is_unsent && !s->contact.is_unresolved;
+}
+
 /* A member that refuses this host's certificate, or has no /metrics at its URL, serves all the same. */
 static void judge_member(struct survey *s, const struct survey_member *m, const char *unreachable)
 {
@@ -29,7 +35,10 @@ static void judge_member(struct survey *s, const struct survey_member *m, const 
     else if (!m->is_available || m->state == STATE_DIFFERS)
         problems_add(s, STATUS_DEGRADED, "%s: %s%s%s", m->name, survey_state_name(m->state),
                      failed != NULL ? ": " : "", why);
-    else if (failed != NULL && contact_is_unanswered(&failed->contact))
+    else if (failed != NULL && failed->contact.reach == REACH_SILENT)
+        problems_add(s, STATUS_DEGRADED, "%s: timed out: %s", m->name, why);
+    else if (failed != NULL && contact_is_unanswered(&failed->contact) &&
+             !source_had_no_time(failed))
         problems_add(s, STATUS_DEGRADED, "%s: %s: %s", m->name, unreachable, why);
     if (m->conflicts_with != NULL)
         problems_add(s, STATUS_DEGRADED, LOG_CONFLICT_FORMAT, m->name, m->conflicts_with);

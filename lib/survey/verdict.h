@@ -11,5 +11,7 @@ void problems_add_text(struct survey *s, enum status_verdict verdict, const char
 void problems_of_cluster(struct survey *s, const char *unreachable);
 void problems_of_certificates(struct survey *s);
 const char *verdict_name(enum status_verdict verdict);
+/* Whether the survey's time ran out before the port had its chance, as on a busy host. */
+bool source_had_no_time(const struct source *s);
 
 #endif

@@ -194,6 +194,30 @@ def test_status_split(target):
     return "another incarnation and another cluster are named"
 
 
+def test_invalid_file_hides_no_cluster(target):
+    with site(target, 2).start() as cluster:
+        host = cluster.members[0]
+        shutil.copy(host.file, Path(host.socket).with_name("started.yml"))  # as the unit does
+        host.file.write_text(host.file.read_text(encoding="utf-8") + "name: again\n", encoding="utf-8")
+        for _ in ("with that copy", "without it"):
+            status = shows(host, "degraded", states={"n1": "up", "n2": "up"})
+            expect(f"the problems in {status}", any("cannot use" in problem for problem in status["problems"]))
+            finds(host.command("doctor"), quorum="ok", config="warning: .*cannot use.* -> Correct")
+            Path(host.socket).with_name("started.yml").unlink(missing_ok=True)
+    return "the members are shown, and the file is named"
+
+
+@options(namespaces=True)
+def test_status_without_permission(target):
+    """A nested user namespace takes root's privileges away."""
+    with site(target, 1) as cluster:
+        host = cluster.members[0]
+        host.file.chmod(0)
+        for command in ("status", "doctor"):
+            must(3, "as root", "unshare", "--user", *host.command(command))
+    return "the exit status is no verdict"
+
+
 def test_status_left_behind(target):
     """The other member runs etcd under a new cluster ID, which it names only at its peer port."""
     with site(target, 2).start() as cluster:
