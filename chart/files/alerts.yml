@@ -23,7 +23,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} has no majority of running members"
-      description: Start the members; restore a backup only if their data is lost.
+      description: Start the members. If a majority is lost for good, `conclave rescue` on a survivor keeps more than a restore; see "Recover from quorum loss" in operations.md.
   - alert: ConclaveNoLeader
     expr: >-
       etcd_server_has_leader{job=~"conclave.*"} == 0
@@ -33,7 +33,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.instance }} has no leader"
-      description: Check the other members and the peer port.
+      description: Run `conclave doctor` on that host. Start the other members, and check the peer ports between them.
   - alert: ConclaveMemberUnhealthy
     expr: >-
       sum by (job, instance)
@@ -64,11 +64,17 @@ groups:
       summary: "{{ $labels.instance }} has a daemon that restarts again and again"
       description: See `journalctl -u conclave -p warning` on that host.
   - alert: ConclaveAlarm
-    expr: conclave_alarm_active{job=~"conclave.*"} == 1
+    expr: conclave_alarms{job=~"conclave.*"} > 0
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.instance }} has an alarm and refuses writes"
-      description: Run `conclavectl doctor`.
+      summary: "{{ $labels.instance }} has the alarm {{ $labels.type }} and refuses writes"
+      description: >-
+        {{ if eq $labels.type "NOSPACE" -}}
+        Raise quota-backend-bytes, or delete keys that you do not need; `conclavectl top` shows the largest prefixes.
+        See "Clear the space alarm" in operations.md.
+        {{- else -}}
+        Start any missing members, and replace none yet, because one of them may have the right data. See "Divergence" in repair.md.
+        {{- end }}
   - alert: ConclaveAuditLogRefuses
     expr: >-
       conclave_audit_refusing{job=~"conclave.*"} == 1
@@ -83,14 +89,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} sees frequent elections"
-      description: Look at disk sync times and round trips.
+      description: Run `conclave doctor`, which checks the disks' sync times and the round trips.
   - alert: ConclaveProposalsFail
     expr: rate(etcd_server_proposals_failed_total{job=~"conclave.*"}[5m]) > 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has failing writes"
-      description: Look for elections and overload.
+      description: Run `conclave doctor`. If it finds nothing, `conclavectl top` shows which clients cause the load.
   - alert: ConclaveSlowDisk
     expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"conclave.*"}[5m])) > 0.1
     for: 10m
@@ -115,14 +121,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} uses over 80% of its quota"
-      description: Compact, set quota-auto-compaction, or raise quota-backend-bytes.
+      description: Raise quota-backend-bytes, or delete keys that you do not need; `conclavectl top` shows the largest prefixes. A compaction frees space too, but discards history.
   - alert: ConclaveDiskNearlyFull
     expr: conclave_raftd_disk_free_bytes{job=~"conclave.*"} < 2^30
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.instance }} has less than 1 GiB of free disk"
-      description: Free some space; a member cannot work on a full disk.
+      description: Free some space or enlarge the disk, but delete nothing in the data directory.
   - alert: ConclaveKeptKeyspace
     expr: conclave_stored_kept_keyspaces{job=~"conclave.*"} > 0 or conclave_raftd_kept_entry_files{job=~"conclave.*"} > 0
     for: 5m
@@ -136,7 +142,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has received a keyspace that is still unconfirmed"
-      description: Start, upgrade or remove the members that the comparison waits for, and check the logs for postponed comparisons.
+      description: Start or upgrade the members that the comparison waits for, which the logs name. Remove one only if it is lost for good.
   - alert: ConclaveFileLimit
     expr: process_open_fds{job=~"conclave.*"} / process_max_fds{job=~"conclave.*"} > 0.8
     for: 5m
@@ -154,7 +160,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has a certificate that ends within 30 days"
-      description: Renew the certificate or its authority; no restart is needed.
+      description: Run `conclave doctor`, which names the certificate and how to renew it. No restart is needed.
   - alert: ConclaveClockOffset
     expr: >-
       abs(conclave_gateway_time_seconds{job=~"conclave.*"}
@@ -186,7 +192,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} has members of different clusters or incarnations"
-      description: Run `conclave doctor`.
+      description: Run `conclave doctor`. Each side may have writes that the other lacks, so copy a member's data before you replace it.
   - alert: ConclaveBackupStale
     expr: abs(time() - max by (job) (conclave_backup_last_timestamp_seconds{job=~"conclave.*"})) > 36 * 3600
     for: 15m
@@ -227,7 +233,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "Off-host backups do not run on {{ $labels.instance }}"
-      description: Resume them with `conclave backup --to LOCATION`, or run `conclave backup --off`.
+      description: Resume them with `conclave backup --to LOCATION`.
   - alert: ConclaveOffsiteLocationsDiffer
     expr: >-
       max by (job) (conclave_offsite_location_checksum{job=~"conclave.*"})

@@ -11,14 +11,34 @@
 enum { CLOCK_OFFSET_S_MAX = 1, HOUR_S = 3600, RECENT_S = 7 * 24 * HOUR_S };
 static const double share_warning = 0.8, share_failed = 0.95, default_heartbeat_s = 0.1;
 
+#define FREE_QUOTA                                                                                 \
+    "Raise quota-backend-bytes if the disks have room, which loses nothing. Otherwise find the "   \
+    "largest prefixes with `conclavectl top`, and delete keys that you do not need."
+
+/* Under CORRUPT nothing can be deleted, and a compaction would discard the evidence. */
+static const char *advise_on_alarm(const struct survey_member *m)
+{
+    bool is_only_space = m->alarm != NULL ? strstr(m->alarm, "NOSPACE") != NULL
+                                          : fact_at(m->facts, M_ALARMS, "type=\"NOSPACE\"") > 0;
+
+    if (!is_only_space || fact_at(m->facts, M_ALARMS, "type=\"CORRUPT\"") > 0)
+        return "CORRUPT: the member that the alarm names may have the right data, so replace none yet. Start any missing members, and a majority repairs the members that differ; if no majority agrees, see \"Divergence\" in docs/repair.md. If the alarm outlasts the repair, run `conclavectl alarm disarm`.";
+    if (strcmp(facts_setting(m->facts, "quota-auto-compaction").text, "true") == 0)
+        return "NOSPACE: " FREE_QUOTA " The alarm then ends by itself.";
+    return "NOSPACE: " FREE_QUOTA
+           " Their space is free after `conclavectl compaction --physical REVISION`, which discards the history before that revision. In both cases, end with `conclavectl alarm disarm`. Give these commands the connection flags of this one.";
+}
+
 static void check_alarms(struct checkup *d, const struct survey_member *m)
 {
     double active = fact(m->facts, M_ALARM_ACTIVE);
 
     if (m->alarm != NULL)
-        checkup_add(d, GRADE_FAILED, 1, "%s reports %s", m->name, m->alarm);
+        checkup_add(d, GRADE_FAILED, 1, "%s reports %s", m->name, m->alarm)->advice =
+            advise_on_alarm(m);
     else if (active > 0)
-        checkup_add(d, GRADE_FAILED, 0, "%s reports one; see `alarm list`", m->name);
+        checkup_add(d, GRADE_FAILED, 0, "%s reports one; see `alarm list`", m->name)->advice =
+            advise_on_alarm(m);
     else if (active == 0 || m->has_status)
         checkup_add(d, GRADE_OK, 0, "%s reports none", m->name);
 }
@@ -243,10 +263,9 @@ static void count_settings(struct checkup *d)
 #define OF_METRICS .needs_metrics = true, .advice
 
 const struct check checks_of_members[] = {
-    /* Fails if the alarm NOSPACE or [CORRUPT](../repair.md#divergence) is active. */
-    {"alarms", check_alarms,
-     OF_METRICS =
-         "NOSPACE: delete keys that you do not need, and run `conclavectl compaction --physical REVISION` with the current revision. CORRUPT: the member that the alarm names may have the right data, so replace none yet. Start any missing members, and a majority repairs the members that differ; if no majority agrees, see \"Divergence\" in docs/repair.md. Then run `conclavectl alarm disarm`. Run both commands with the connection flags of this command."},
+    /* Fails if the alarm NOSPACE or [CORRUPT](../repair.md#divergence) is active. The advice is for
+     * the one that is. */
+    {"alarms", check_alarms, .needs_metrics = true},
     /* Warns if anonymous clients can [use v2 keys](../security.md#the-v2-api) although v3
      * authentication is enabled. */
     {"v2-access", check_v2_access,
@@ -279,7 +298,8 @@ const struct check checks_of_members[] = {
     /* Warns if a member's keyspace takes more than {share_warning %} of the quota. It fails above
      * {share_failed %}. */
     {"quota", check_quota,
-     OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
+     OF_METRICS =
+         "Raise quota-backend-bytes if the disks have room, which loses nothing. Otherwise find the largest prefixes with `conclavectl top`, and delete keys that you do not need. Only a compaction frees their space, and it discards history (docs/storage.md)."},
     /* Warns if a member's disk has less free space than [its files may still grow
      * by](../storage.md#disk-space). It fails if less than {DOCTOR_FREE_BYTES_MIN bytes} is
      * free. */

@@ -176,6 +176,8 @@ def test_doctor_hot_prefix_and_alarm(target):
         writer.join()
         raise_alarm(m)
         finds(m, alarms="failed.*NOSPACE")
+        advice = json.loads(must(2, "", *ctl(m), "doctor", "-w", "json", "--sample=0"))["checks"]["alarms"]["advice"]
+        expect(advice, ("`conclavectl top`" in advice, "CORRUPT" in advice), (True, False))
     return "both are named"
 
 

@@ -24,7 +24,7 @@ SERIES = [
     ("etcd_server_has_leader", "", "1+0", "0+0"),
     ("conclave_member_state", 'state="hung"', "0+0", "1+0"),
     ("conclave_raftd_process_start_time_seconds", "", "9+0", "0+60"),
-    ("conclave_alarm_active", "", "0+0", "1+0"),
+    ("conclave_alarms", 'type="NOSPACE"', "0+0", "1+0"),
     ("conclave_limit_hits_total", 'limit="audit-log"', "9+0", "0+1"),
     ("etcd_server_leader_changes_seen_total", "", "9+0", "0+1"),
     ("etcd_server_proposals_failed_total", "", "9+0", "0+100"),
@@ -86,6 +86,25 @@ def test_monitoring_rules(target):
             {"interval": "1m", "input_series": misdated, "promql_expr_test": [stale]}]}))
         must(0, "SUCCESS", "promtool", "test", "rules", path)
     return f"{len(names)} rules fire for the ill cluster only"
+
+
+@options(needs=["install", "packages:prometheus"])
+def test_each_alarm_has_its_own_advice(target):
+    advice = {"NOSPACE": "Raise quota-backend-bytes, or delete keys that you do not need; `conclavectl top` shows the largest "
+                         'prefixes. See "Clear the space alarm" in operations.md.',
+              "CORRUPT": "Start any missing members, and replace none yet, because one of them may have the right data. "
+                         'See "Divergence" in repair.md.'}
+    tests = [{"interval": "1m",
+              "input_series": [{"series": f'conclave_alarms{{job="conclave",instance="a",type="{kind}"}}',
+                                "values": f"{int(kind == raised)}+0x3"} for kind in advice],
+              "alert_rule_test": [{"alertname": "ConclaveAlarm", "eval_time": "2m", "exp_alerts": [{
+                  "exp_labels": {"job": "conclave", "instance": "a", "type": raised, "severity": "critical"},
+                  "exp_annotations": {"summary": f"a has the alarm {raised} and refuses writes", "description": text}}]}]}
+             for raised, text in advice.items()]
+    with Cluster(target, 0) as scratch:
+        path = Path(scratch.dir, "test.yml")
+        path.write_text(json.dumps({"rule_files": [str(DOCS / "alerts.yml")], "tests": tests}))
+        must(0, "SUCCESS", "promtool", "test", "rules", path)
 
 
 @options(needs=["install", "packages:prometheus"])
