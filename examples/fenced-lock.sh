@@ -45,5 +45,6 @@ increment() {
 export -f storage increment
 trap exit INT TERM
 while true; do
-    conclavectl lock --ttl 5 /locks/counter -- bash -c increment || sleep 1
+    # lock would kill a worker that outlives its lease, but could not if the whole host were paused.
+    conclavectl lock --stop-on-loss=false --ttl 5 /locks/counter -- bash -c increment || sleep 1
 done
