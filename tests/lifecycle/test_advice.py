@@ -119,6 +119,7 @@ UNTESTED = {
     "To move to etcd, run": "needs etcdutl, which Debian 12 does not have",
     "no successful trial restore is recorded": "only reads",
     "`ulimit -Hn`": "only reads",
+    "If the alarm outlasts the repair": "needs a dispute; doctor-advice runs the same command under NOSPACE",
     "`timedatectl set-ntp true`": "would change the clock of the machine that runs the tests",
     "and takes no new %s yet": "only names the last step of `conclave secure`, which tests/hosts runs",
     "(systemctl edit)": "opens an editor",
@@ -557,7 +558,7 @@ def doctor(s, m, check, *flags):
         c.get("advice", "") for c in checks if c["name"] == check))
 
 
-@follows("NOSPACE: delete keys", "See what is written with")
+@follows("largest prefixes with `conclavectl top`", "discards the history before that revision", "See what is written with")
 def test_doctor_advice(s):
     m, = s.bootstrap(1, **{"quota-backend-bytes": 1 << 20})
     flags = {"ETCDCTL_ENDPOINTS": m.client_url}
