@@ -9,6 +9,8 @@
 #include <unistd.h>
 
 #include "lib/loop/loop.h"
+#include "lib/proto/recovery.h"
+#include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/uncompared.h"
@@ -87,6 +89,7 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .members = a->members,
                                   .bump_revision = a->bump_revision,
                                   .bump_auth_revision = auth_revisions_to_skip(a),
+                                  .enables_auth = a->enables_auth,
                                   .without_v3 = a->without_v3,
                                   .expects_offsite = a->expects_offsite,
                                   .accepts_inconsistency = a->accepts_inconsistency,
@@ -163,6 +166,24 @@ static int write_state(struct build *b, bool is_tried)
 
 /* ---- the log ---- */
 
+/* Whether other members get their keyspaces from restores of their own. */
+static bool has_restored_peers(const struct member_build_args *a)
+{
+    return a->has_peers && !a->are_peers_empty;
+}
+
+static int append_recovery(const struct member_build_args *a, struct wal *wal)
+{
+    CLEANUP(buf_fini) struct buf data = BUF_INIT;
+    struct wal_hard_state state = {.term = a->hard_state.term, .commit = a->index + 1};
+    struct wal_entry entry = {.index = a->index + 1, .term = a->term, .type = PROTO_ENTRY_NORMAL};
+
+    proto_recovery_encode_entry(&data, a->recovery);
+    entry.data = buf_bytes(&data);
+    return wal_append(
+        wal, &(struct wal_batch){.entries = &entry, .entry_count = 1, .hard_state = &state}, true);
+}
+
 static int write_log(struct build *b)
 {
     const struct member_build_args *a = b->args;
@@ -199,6 +220,8 @@ static int write_log(struct build *b)
         if (e == 0)
             e = wal_append(wal, &last, true);
     }
+    if (e == 0 && a->recovery != NULL && !has_restored_peers(a))
+        e = append_recovery(a, wal);
     if (e == 0)
         b->log_number = wal_number(wal);
     wal_close(wal);
@@ -253,14 +276,22 @@ static int write_identity(struct build *b, const char *member_dir)
     return e != 0 ? fail(b, e, member_dir) : 0;
 }
 
+static char *format_mark(const struct member_build_args *a)
+{
+    if (a->recovery == NULL)
+        return xstrdup(a->is_restore ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION);
+    return xasprintf(UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, (long long)a->recovery->revision,
+                     (long long)a->recovery->session_ttl_s);
+}
+
 static int complete(struct build *b, const char *member_dir)
 {
-    const char *mark = b->args->is_restore ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION;
+    CLEANUP(freep) char *mark = format_mark(b->args);
     int e = write_log(b);
 
     if (e == 0)
         e = write_identity(b, member_dir);
-    if (e == 0 && (!b->args->is_restore || (b->args->has_peers && !b->args->are_peers_empty)) &&
+    if (e == 0 && (!b->args->is_restore || has_restored_peers(b->args)) &&
         (e = finding_write(member_dir, DATA_UNCOMPARED, mark, true)) != 0)
         fail(b, e, member_dir);
     if (e == 0 && ((e = tree_sync(member_dir)) != 0 || (e = tree_sync(b->args->dir)) != 0))

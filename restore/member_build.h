@@ -13,6 +13,7 @@
 
 struct kv;
 struct loop;
+struct proto_recovery;
 struct snapshot_file;
 
 struct member_build_args {
@@ -28,7 +29,9 @@ struct member_build_args {
     bool has_peers;       /* with is_restore: other members are restored too */
     bool are_peers_empty; /* They get a copy of this keyspace, so there is nothing to compare. */
     uint64_t bump_revision;
-    bool without_v3, expects_offsite;
+    bool without_v3, expects_offsite, enables_auth;
+    /* With is_restore: NULL, or what the cluster's first entry says. try_state may still complete it. */
+    const struct proto_recovery *recovery;
     bool accepts_inconsistency; /* as in kv_import_args */
     uint64_t chain_hash;        /* as in kv_import_args */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,

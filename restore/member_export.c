@@ -76,7 +76,7 @@ static int copy_files(struct job *j, const char *db, const char *wal)
     if (e != 0)
         return fail(j, e, db);
     e = dir_image_take(&wal_image, wal);
-    if (e != 0)
+    if (e != 0 && j->args->inspect == NULL)
         return fail(j, e, wal);
     e = dir_image_copy(&db_image, j->db);
     if (e == 0)
@@ -287,8 +287,13 @@ static int attempt_export(const struct member_export_args *args, uint64_t *ret_k
         e = replay(&j);
     /* A running member may have replaced its keyspace or removed a file at the wrong moment. */
     *ret_may_retry = j.is_running && (e == -EAGAIN || e == -EBADMSG || e == -ENOENT);
-    if (e == 0)
+    if (args->inspect != NULL && j.kv != NULL) {
+        args->inspect(args->user, j.kv);
+        *ret_may_retry = false;
+        e = 0;
+    } else if (e == 0) {
         e = export(&j);
+    }
     if (e == 0) {
         struct kv_stats stats;
 

@@ -7,6 +7,7 @@
 
 #include <stdint.h>
 
+struct kv;
 struct loop;
 
 struct member_export_args {
@@ -15,6 +16,9 @@ struct member_export_args {
     const char *wal_dir; /* NULL or "": in the data directory */
     const char *scratch; /* an empty directory for the copy */
     const char *path;    /* the file to write */
+    /* NULL, or gets the state instead of that file: as far as the log can be read. */
+    void (*inspect)(void *user, struct kv *kv);
+    void *user;
 };
 
 /* 0, or negative with *ret_error (free()). The key count is that of the member's index. */

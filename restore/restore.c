@@ -18,10 +18,13 @@
 #include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/boot_cluster.h"
+#include "restore/former.h"
 #include "restore/member_build.h"
 #include "restore/member_export.h"
 #include "restore/scratch.h"
 #include "lib/util/fs/tree.h"
+#include "restore/report.h"
+#include "stored/kv/apply/kv_auth.h"
 
 enum { FIRST_TERM = 1 /* as etcd's restore */ };
 
@@ -38,6 +41,7 @@ struct restore {
     bool is_in_place;
     struct loop *loop;
     uint64_t member_key_count; /* of the member that is copied */
+    struct former former;
     struct member_build_result built;
 };
 
@@ -209,6 +213,24 @@ static int put_in_place(struct restore *r)
     return e != 0 ? fail(r, e, data_dir) : 0;
 }
 
+/* Sees the restored state before anything is in place. */
+static int compare_with_former(void *user, struct kv *kv)
+{
+    struct restore *r = user;
+    struct proto_recovery *known = &r->former.known;
+    CLEANUP(freep) char *revoked = former_find_revoked(&r->former, kv_auth_store(kv));
+
+    known->revision = MAX(known->revision, r->built.imported.revision);
+    known->revision = MAX(known->revision, (int64_t)r->args->known_revision);
+    if (revoked == NULL || r->args->allows_older_users)
+        return 0;
+    *r->error =
+        xasprintf("the backup would bring back %s. To accept that, add --allow-older-users, "
+                  "and repeat the later changes of users before clients connect",
+                  revoked);
+    return -EPERM;
+}
+
 static int build(struct restore *r)
 {
     int e = member_build(
@@ -225,6 +247,10 @@ static int build(struct restore *r)
                                     .has_peers = r->cluster.count > 1,
                                     .are_peers_empty = r->args->member_ids != NULL,
                                     .bump_revision = r->args->bump_revision,
+                                    .recovery = r->args->recovers ? &r->former.known : NULL,
+                                    .enables_auth = r->args->enables_auth || r->former.auth.enabled,
+                                    .try_state = compare_with_former,
+                                    .user = r,
                                     .without_v3 = r->args->without_v3,
                                     .expects_offsite = r->args->expects_offsite,
                                     .accepts_inconsistency = r->args->skip_hash_check},
@@ -262,18 +288,22 @@ static char *describe(const struct restore *r)
         "from before that";
     static const char incomplete[] =
         "\nWarning: the history is incomplete, so keys may be missing or outdated";
+    const char *forced =
+        r->cluster.count > 1
+            ? "\nLogins stay on, although the backup has them off. Restore the other members with --enable-auth"
+            : "\nLogins stay on, although the backup has them off. Root on this host can add users with conclavectl --admin";
     const struct kv_import_result *i = &r->built.imported;
     CLEANUP(freep) char *v2 =
         i->v2_count > 0 ? xasprintf(", %" PRIu64 " keys of API 2", i->v2_count) : xstrdup("");
 
     return xasprintf("restored %s into %s: member %" PRIx64 " of cluster %" PRIx64
                      ", revision %" PRId64 ", %" PRIu64 " keys in %" PRIu64 " versions, %" PRIu64
-                     " leases, %" PRIu64 " alarms, %" PRIu64 " users, %" PRIu64 " roles%s%s%s%s",
+                     " leases, %" PRIu64 " alarms, %" PRIu64 " users, %" PRIu64 " roles%s%s%s%s%s",
                      r->args->member_dir != NULL ? r->args->member_dir : r->args->snapshot,
                      r->args->data_dir, r->member_id, r->cluster_id, i->revision, i->key_count,
                      i->version_count, i->lease_count, i->alarm_count, i->user_count, i->role_count,
                      v2, i->v2_is_older ? older : "", i->locked_out ? locked_out : "",
-                     i->inconsistent_count > 0 ? incomplete : "");
+                     i->inconsistent_count > 0 ? incomplete : "", i->is_auth_forced ? forced : "");
 }
 
 static void trim_slashes(char *path)
@@ -301,6 +331,11 @@ int restore_member(const struct restore_args *args, char **ret_summary, char **r
         e = plan_cluster(&r);
     if (e == 0 && (e = scratch_guard(r.building)) != 0)
         fail(&r, e, "fork");
+    if (e == 0 && !former_read(args->former_dir != NULL ? args->former_dir : "",
+                               args->former_wal_dir, r.building, &r.former))
+        report(
+            REPORT_PROGRESS,
+            "Warning: the present data cannot be read, so its users are not compared with the backup's");
     if (e == 0 && (r.loop = loop_new()) == NULL)
         e = fail(&r, -EMFILE, "event loop");
     if (e == 0)
@@ -310,6 +345,7 @@ int restore_member(const struct restore_args *args, char **ret_summary, char **r
     if (e == 0)
         *ret_summary = describe(&r);
     snapshot_file_close(&r.file);
+    former_fini(&r.former);
     boot_cluster_fini(&r.cluster);
     buf_fini(&r.members);
     loop_free(r.loop);

@@ -18,6 +18,12 @@ struct restore_args {
     bool skip_hash_check;
     uint64_t bump_revision;
     bool mark_compacted; /* with bump_revision, and only then */
+    /* Unlike etcd's restore, it begins with the entry of lib/proto/recovery.h. The rest needs this. */
+    bool recovers;
+    const char *former_dir, *former_wal_dir; /* of the data that it replaces; NULL or "": none */
+    uint64_t known_revision;                 /* from elsewhere, or 0 */
+    bool enables_auth;                       /* even if the former data has it off */
+    bool allows_older_users;
 };
 
 /* 0 with a line for people in *ret_summary, or negative with *ret_error; free() either. Refusals

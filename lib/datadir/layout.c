@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/datadir/predecessors.h"
+#include "lib/datadir/rescue_request.h"
 #include "lib/datadir/uncompared.h"
 #include "lib/util/macros.h"
 #include "lib/util/fs/tree.h"
@@ -56,6 +57,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_MEMBER(DATA_REVOKED), .writer = "raftd"},
     {IN_MEMBER(DATA_REPAIRS), .writer = "raftd"},
     {IN_MEMBER(DATA_UNCOMPARED), .writer = "supervisor, restore, raftd"},
+    {IN_MEMBER(DATA_RESCUE_MARK), .writer = "conclave rescue"},
     {IN_MEMBER(DATA_COPIED), .writer = "raftd"},
     {IN_MEMBER(DATA_DIFFERS), .writer = "raftd"},
     {IN_MEMBER(DATA_TIMES), .writer = "stored"},

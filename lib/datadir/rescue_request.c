@@ -2,9 +2,12 @@
 #include "lib/datadir/rescue_request.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <time.h>
+#include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/fs/small_file.h"
@@ -38,6 +41,16 @@ int rescue_request_write(const char *data_dir, const struct identity_record *mem
                   member->member_id, member->incarnation, (int64_t)time(NULL) + VALID_S);
 
     return atomic_file_write(path, bytes_str(text), 0600, true);
+}
+
+int rescue_mark_write(const char *data_dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_MEMBER, data_dir);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+
+    return fd < 0 || (mkdirat(fd, DATA_RESCUE_MARK, 0755) < 0 && errno != EEXIST) || fsync(fd) < 0
+               ? -errno
+               : 0;
 }
 
 bool rescue_request_is_spent(const struct rescue_request *r, const struct identity_record *member)

@@ -4,12 +4,17 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/layout.h"
+#include "lib/datadir/rescue_request.h"
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/identity/identity.h"
@@ -74,12 +79,14 @@ static void encode_change(struct buf *out, enum proto_conf_op op, uint64_t membe
 /* Commits the log up to `last`, and the changes behind it. A learner is promoted first, because the
  * last voter cannot be removed. */
 static int append_changes(struct wal *wal, const struct wal_snapshot *marker, uint64_t last,
-                          const struct raftd_member *own, const uint64_t *others, size_t count)
+                          const struct raftd_member *own, const uint64_t *others, size_t count,
+                          bool is_rescue)
 {
     struct wal_hard_state hs = wal_info(wal)->hard_state;
-    struct buf data[RAFT_MEMBERS_MAX] = {0};
-    struct wal_entry entries[RAFT_MEMBERS_MAX];
+    struct buf data[RAFT_MEMBERS_MAX + 1] = {0};
+    struct wal_entry entries[RAFT_MEMBERS_MAX + 1];
     struct wal_batch batch = {.snapshot = marker, .entries = entries, .hard_state = &hs};
+    size_t change_count;
     int e;
 
     if (marker != NULL)
@@ -88,15 +95,19 @@ static int append_changes(struct wal *wal, const struct wal_snapshot *marker, ui
         encode_change(&data[batch.entry_count++], PROTO_CONF_PROMOTE, own->id);
     for (size_t i = 0; i < count; i++)
         encode_change(&data[batch.entry_count++], PROTO_CONF_REMOVE, others[i]);
+    change_count = batch.entry_count;
+    if (is_rescue)
+        proto_recovery_encode_entry(&data[batch.entry_count++], &(struct proto_recovery){0});
     for (size_t i = 0; i < batch.entry_count; i++)
-        entries[i] = (struct wal_entry){.index = last + 1 + i,
-                                        .term = hs.term,
-                                        .type = RAFT_ENTRY_CONF,
-                                        .data = buf_bytes(&data[i])};
+        entries[i] =
+            (struct wal_entry){.index = last + 1 + i,
+                               .term = hs.term,
+                               .type = i < change_count ? RAFT_ENTRY_CONF : RAFT_ENTRY_NORMAL,
+                               .data = buf_bytes(&data[i])};
     hs.commit = last + batch.entry_count;
-    if (batch.entry_count != 0)
+    if (change_count != 0)
         log_warn("force-new-cluster: %sremoving %zu other members at index %" PRIu64,
-                 own->is_learner ? "promoting this learner and " : "", count, hs.commit);
+                 own->is_learner ? "promoting this learner and " : "", count, last + change_count);
     e = wal_append(wal, &batch, true);
     for (size_t i = 0; i < batch.entry_count; i++)
         buf_fini(&data[i]);
@@ -107,6 +118,7 @@ void force_new_cluster(const struct raftd_self *self, struct disk *disk,
                        const struct proto_hello *hello)
 {
     CLEANUP(raftd_members_fini) struct raftd_members members = {0};
+    CLEANUP(freep) char *mark = xasprintf("%s/" DATA_RESCUE_MARK, disk_member_dir(disk));
     const struct wal_snapshot marker = {hello->applied_index, hello->applied_term,
                                         hello->conf_state};
     struct wal *wal = disk_wal(disk);
@@ -131,8 +143,10 @@ void force_new_cluster(const struct raftd_self *self, struct disk *disk,
         if (!members.list[i].removed && &members.list[i] != own)
             others[count++] = members.list[i].id;
     identity_begin_force(disk_identity(disk), others, count);
-    e = append_changes(wal, is_behind ? &marker : NULL, last, own, others, count);
+    e = append_changes(wal, is_behind ? &marker : NULL, last, own, others, count,
+                       datadir_has(disk_member_dir(disk), DATA_RESCUE_MARK));
     if (e != 0)
         daemon_fatal(self->daemon, "force-new-cluster: %s", strerror(-e));
     identity_end_force(disk_identity(disk));
+    (void)rmdir(mark);
 }

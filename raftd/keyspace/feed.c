@@ -12,6 +12,7 @@
 #include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/containers/list.h"
 #include "lib/util/hash/sha256.h"
 #include "lib/util/macros.h"
@@ -51,6 +52,7 @@ struct feed {
     struct list conf_pending;
     struct commit_time commit_time;
     bool cluster_version_seen;
+    uint64_t recovery_index; /* of this member's first entry of that kind that was delivered */
     uint64_t malformed_count;
 };
 
@@ -115,6 +117,9 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
         note_conf(f, e, ret->body);
     if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
         f->cluster_version_seen = true;
+    if (ret->kind == PROTO_KIND_RECOVERY && ret->origin_member == f->args.self->member_id &&
+        f->recovery_index == 0)
+        f->recovery_index = e->index;
     if (changes_auth(ret))
         f->auth_index = MAX(f->auth_index, e->index);
 }
@@ -349,6 +354,11 @@ bool feed_is_congested(const struct feed *f)
 bool feed_saw_cluster_version(const struct feed *f)
 {
     return f->cluster_version_seen;
+}
+
+uint64_t feed_recovery_index(const struct feed *f)
+{
+    return f->recovery_index;
 }
 
 uint64_t feed_malformed_count(const struct feed *f)

@@ -71,6 +71,8 @@ uint64_t feed_keyspace_bytes(const struct feed *f);
 bool feed_is_congested(const struct feed *f);
 /* Whether this process has delivered a CLUSTER_VERSION entry. */
 bool feed_saw_cluster_version(const struct feed *f);
+/* The index of a RECOVERY entry of this member that this process has delivered, or 0. */
+uint64_t feed_recovery_index(const struct feed *f);
 /* The number of delivered entries whose payload could not be read. */
 uint64_t feed_malformed_count(const struct feed *f);
 

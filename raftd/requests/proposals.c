@@ -17,6 +17,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -178,7 +179,7 @@ static bool is_internal(enum proto_kind kind)
     case PROTO_KIND_V2_EXPIRE:
         return true;
     default:
-        return false;
+        return kind == PROTO_KIND_RECOVERY;
     }
 }
 

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -10,8 +11,10 @@
 #include "lib/datadir/uncompared.h"
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/advice.h"
 #include "raftd/file_saver.h"
@@ -35,8 +38,9 @@ struct comparison {
     bool is_due, is_awaited;
     bool
         is_original; /* The keyspace at the start had served, and was neither confirmed nor a copy. */
-    bool is_restored;        /* The awaited comparison is that of the chain hashes. */
-    uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
+    bool is_restored;               /* The awaited comparison is that of the chain hashes. */
+    struct proto_recovery recovery; /* is proposed before that, unless its revision is 0 */
+    uint64_t void_index;            /* Hashes up to this entry may be older than a divergence. */
     uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
     uint64_t reported_index; /* of the last comparison without a majority */
     uint64_t backed_index;   /* of the last one in which this member had a majority */
@@ -66,6 +70,7 @@ struct comparison *comparison_new(const struct comparison_args *args)
     struct comparison *c = xcalloc(1, sizeof(*c));
     CLEANUP(freep) char *text = finding_read(args->member_dir, DATA_UNCOMPARED);
     CLEANUP(freep) char *copied = finding_read(args->member_dir, DATA_COPIED);
+    long long revision, ttl_s;
 
     c->args = *args;
     c->path = xasprintf("%s/" DATA_UNCOMPARED, args->member_dir);
@@ -73,7 +78,10 @@ struct comparison *comparison_new(const struct comparison_args *args)
                              !args->self->conf->unsafe_no_fsync);
     hashes_note_copy(args->hashes, copied != NULL);
     c->is_due = text != NULL || copied != NULL;
-    c->is_restored = text != NULL && strcmp(text, UNCOMPARED_RESTORE) == 0;
+    c->is_restored = text != NULL && starts_with(text, UNCOMPARED_RESTORE);
+    if (c->is_restored &&
+        sscanf(text, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s) == 2)
+        c->recovery = (struct proto_recovery){.revision = revision, .session_ttl_s = ttl_s};
     c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
     c->is_original = text != NULL && copied == NULL && !c->is_awaited;
     if (c->is_awaited)
@@ -416,6 +424,22 @@ static void propose_if_unsettled(struct comparison *c, struct proto_contents own
         postpone(c);
 }
 
+/* Hosts that are restored separately differ in their clocks and in what they know, so only the log
+ * can give them one revision. Returns whether this member's entry is applied, or none is needed. */
+static bool recover(struct comparison *c)
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+    uint64_t now = self_now_ms(c->args.self), index = feed_recovery_index(c->args.feed);
+
+    if (c->recovery.revision == 0 || index != 0)
+        return feed_applied_index(c->args.feed) >= index;
+    proto_recovery_encode(&body, &c->recovery);
+    if ((c->paused_ms == 0 || now - c->paused_ms >= c->args.self->conf->election_ms) &&
+        proposer_propose_own(c->args.proposer, PROTO_KIND_RECOVERY, buf_bytes(&body)) == 0)
+        c->paused_ms = now;
+    return false;
+}
+
 void comparison_run(struct comparison *c, uint64_t start_index)
 {
     struct proto_contents own = hashes_contents_of(c->args.hashes, c->args.self->member_id);
@@ -427,7 +451,8 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     report_dispute(c);
     judge_difference(c, own);
     if (c->is_restored) {
-        conclude(c, count_chains(c));
+        if (recover(c))
+            conclude(c, count_chains(c));
         return;
     }
     if (!c->is_awaited && reaches_earlier_release(c)) {

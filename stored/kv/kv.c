@@ -7,6 +7,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "stored/kv/apply/kv_recovery.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -45,7 +46,8 @@ void kv_get_stats(const struct kv *kv, struct kv_stats *ret)
         .cache_misses = kv->cache.misses,
         .loaded_index = kv->loaded_index,
         .change_count = kv->replayed + kv->put_total + kv->delete_total + kv->v2.change_count,
-        .lease_count = lease_table_count(&kv->leases) - kv->v2.root->children.timed,
+        .lease_count =
+            lease_table_count(&kv->leases) - kv->v2.root->children.timed - kv_pauses_grants(kv),
         .lease_granted_total = kv->lease_granted_total,
         .lease_revoked_total = kv->lease_revoked_total,
         .lease_expired_total = kv->lease_expired_total,

@@ -406,6 +406,40 @@ static void cancel_compacted(struct watch_hub *hub, int64_t compact_revision)
     }
 }
 
+/* Whether the compact revision is ahead and made no event, as only the jump of a recovery does. */
+static bool has_jumped(const struct watch_hub *hub, int64_t compact_revision)
+{
+    const struct watch_log *log = hub->args.log;
+    uint64_t place;
+
+    if (compact_revision <= MAX(hub->head, watch_log_floor(log) - 1) ||
+        compact_revision > kv_settled_revision(watch_log_kv(log)))
+        return false;
+    place = watch_log_find(log, compact_revision);
+    return place == watch_log_end(log) || watch_log_at(log, place).main != compact_revision;
+}
+
+/* A watcher from before the jump may have seen changes that are lost. */
+static void follow_jump(struct watch_hub *hub, int64_t revision)
+{
+    CLEANUP(buf_fini) struct buf ids = BUF_INIT;
+    size_t pos = 0;
+    uint64_t id;
+    void *cohort;
+
+    watch_hub_forget_hits(hub);
+    while (hmap_next(&hub->watchers, &pos, &id, &cohort)) {
+        const struct watch_cohort *c = cohort;
+
+        if (c->joined || c->next < revision)
+            wire_put_u64(&ids, id);
+    }
+    for (struct wire_reader r = wire_reader(buf_bytes(&ids)); r.pos < r.end;)
+        if ((cohort = hmap_get(&hub->watchers, wire_get_u64(&r))) != NULL)
+            watch_cohort_cancel(hub, cohort, OUT_COMPACTED);
+    hub->head = revision;
+}
+
 int watch_hub_dispatch(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
 {
     struct watch_log *log = hub->args.log;
@@ -415,6 +449,8 @@ int watch_hub_dispatch(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now
 
     hub->now_ms = now_ms;
     kv_get_state(watch_log_kv(log), &state);
+    if (hub->watchers.count > 0 && has_jumped(hub, state.compact_revision))
+        follow_jump(hub, state.compact_revision);
     if (hub->watchers.count == 0) {
         hub->head = state.revision;
         return 0;

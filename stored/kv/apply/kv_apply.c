@@ -16,6 +16,7 @@
 
 #include "stored/kv/apply/kv_freeze.h"
 #include "stored/kv/apply/kv_offsite.h"
+#include "stored/kv/apply/kv_recovery.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -27,6 +28,7 @@
 #include "lib/proto/freeze.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/macros.h"
 #include "lib/util/sim_bug.h"
 #include "lib/wire/pb.h"
@@ -302,6 +304,8 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
         return OUT_MALFORMED;
     if (UNLIKELY(kv->path != NULL)) /* It has been admitted. */
         return kv_txn_resume(kv, &a->writer, a->answer);
+    if (UNLIKELY(payload.kind == PROTO_KIND_RECOVERY)) /* Only raftd can have proposed it. */
+        return kv_apply_recovery(kv, &a->writer, payload.body);
     outcome = kv_freeze_admit_entry(kv, payload.kind);
     if (outcome == OUT_OK)
         outcome = kv_auth_admit_entry(kv, &payload);

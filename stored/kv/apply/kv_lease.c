@@ -19,6 +19,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/apply/kv_orphans.h"
+#include "stored/kv/apply/kv_recovery.h"
 
 enum { LEASE_COST = 64 /* bytes the quota counts: etcd server/storage/quota.go */ };
 
@@ -68,6 +69,8 @@ int kv_apply_lease_grant(struct kv *kv, const struct proto_payload *payload,
         return OUT_MALFORMED;
     outcome = payload->kind != proto_lease_grant_kind(m.id) ? OUT_LEASE_EXIST
                                                             : kv_check_alarms(kv, LEASE_COST);
+    if (outcome == OUT_OK && kv_pauses_grants(kv))
+        outcome = OUT_UNHEALTHY; /* Clients retry after this one. */
     if (outcome == OUT_OK)
         outcome = lease_table_grant(&kv->leases, m.id, m.ttl, m.ttl_min, &l);
     if (outcome == OUT_OK) {
@@ -173,6 +176,14 @@ static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool 
     lease_keys_fini(&keys);
 }
 
+void kv_lease_expire(struct kv *kv, struct kv_writer *w, struct lease *l)
+{
+    end_lease(kv, w, l, true);
+    if (w->sub > 0)
+        kv->revision = w->main;
+    *w = (struct kv_writer){.main = kv->revision + 1};
+}
+
 static int decode_revoke(struct bytes body, int64_t *ret_id)
 {
     struct pb_reader r = pb_reader(body);
@@ -268,10 +279,7 @@ int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, str
             kv_v2_expire(kv, l);
             continue;
         }
-        end_lease(kv, w, l, true);
-        if (w->sub > 0)
-            kv->revision = w->main;
-        *w = (struct kv_writer){.main = kv->revision + 1};
+        kv_lease_expire(kv, w, l);
     }
     return OUT_OK;
 }

@@ -28,6 +28,7 @@
 #include "lib/wire/pb.h"
 #include "stored/kv/snapshot/etcd_buckets.h"
 #include "stored/kv/apply/kv_freeze.h"
+#include "stored/kv/apply/kv_recovery.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/apply/kv_offsite.h"
 #include "stored/kv/read/kv_view.h"
@@ -429,7 +430,7 @@ static const struct lease_record *next_lease(struct kv_export *e, bool of_v2)
     while (e->next_lease < e->lease_count) {
         const struct lease_record *l = &e->leases[e->next_lease++];
 
-        if (v2_lease_is(l->id) == of_v2)
+        if (v2_lease_is(l->id) == of_v2 && l->id != KV_PAUSE_LEASE)
             return l;
     }
     return NULL;

@@ -1,0 +1,134 @@
+/* See former.h. The data may be the reason for the restore, so a child reads it, which may crash. */
+#include "restore/former.h"
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include "lib/datadir/names.h"
+#include "lib/loop/loop.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/tree.h"
+#include "lib/util/xmalloc.h"
+#include "restore/member_export.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_recovery.h"
+#include "stored/kv/kv.h"
+
+static void encode(void *user, struct kv *kv)
+{
+    struct kv_state state;
+
+    kv_get_state(kv, &state);
+    wire_put_i64(user, state.revision);
+    wire_put_i64(user, kv_longest_session(kv));
+    auth_store_encode(kv_auth_store(kv), user);
+}
+
+static NORETURN void describe(const char *data_dir, const char *wal_dir, const char *scratch,
+                              int fd)
+{
+    CLEANUP(freep) char *copy = xasprintf("%s/" DATA_DB, scratch);
+    struct buf out = BUF_INIT;
+    const struct member_export_args args = {.loop = loop_new(),
+                                            .data_dir = data_dir,
+                                            .wal_dir = wal_dir,
+                                            .scratch = scratch,
+                                            .inspect = encode,
+                                            .user = &out};
+    char *error = NULL;
+
+    dup2(open("/dev/null", O_WRONLY | O_CLOEXEC), STDERR_FILENO);
+    _exit(args.loop == NULL || tree_make_parents(copy, 0700) != 0 ||
+          member_export(&args, &(uint64_t){0}, &error) != 0 ||
+          file_write_all(fd, buf_bytes(&out)) != 0);
+}
+
+static bool decode(struct bytes text, struct former *ret)
+{
+    struct wire_reader r = wire_reader(text);
+
+    ret->known.revision = wire_get_i64(&r);
+    ret->known.session_ttl_s = wire_get_i64(&r);
+    return !r.bad && auth_store_decode(&ret->auth, wire_rest(&r)) == 0;
+}
+
+bool former_read(const char *data_dir, const char *wal_dir, const char *scratch, struct former *ret)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, data_dir);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    char block[4096];
+    int ends[2];
+    pid_t child;
+
+    *ret = (struct former){0};
+    auth_store_init(&ret->auth);
+    if (*data_dir == '\0' || access(db, F_OK) != 0)
+        return true;
+    if (pipe2(ends, O_CLOEXEC) != 0)
+        return false;
+    tree_remove(scratch);
+    if ((child = fork()) == 0)
+        describe(data_dir, wal_dir, scratch, ends[1]);
+    close(ends[1]);
+    for (ssize_t n; (n = read(ends[0], block, sizeof(block))) > 0;)
+        buf_append(&text, block, (size_t)n);
+    close(ends[0]);
+    if (child > 0)
+        waitpid(child, NULL, 0);
+    tree_remove(scratch);
+    return decode(buf_bytes(&text), ret);
+}
+
+void former_fini(struct former *f)
+{
+    auth_store_fini(&f->auth);
+}
+
+static bool covers(const struct auth_store *a, struct auth_user *user,
+                   const struct auth_permission *p, bool writable)
+{
+    return (p->type != AUTH_READWRITE && p->type != (writable ? AUTH_WRITE : AUTH_READ)) ||
+           auth_ranges_covers(auth_store_ranges(a, user, writable), buf_bytes(&p->key),
+                              buf_bytes(&p->range_end));
+}
+
+static bool has_lost_permissions(const struct auth_store *former, struct auth_user *now,
+                                 const struct auth_store *restored, const struct auth_user *then)
+{
+    if (auth_user_is_root(now) || auth_user_is_root(then))
+        return !auth_user_is_root(now);
+    for (size_t i = 0; i < then->role_count; i++) {
+        const struct auth_role *role = auth_store_role(restored, buf_bytes(&then->roles[i]));
+
+        for (size_t k = 0; role != NULL && k < role->permission_count; k++)
+            if (!covers(former, now, &role->permissions[k], false) ||
+                !covers(former, now, &role->permissions[k], true))
+                return true;
+    }
+    return false;
+}
+
+char *former_find_revoked(const struct former *f, const struct auth_store *restored)
+{
+    /* Such a cluster let everybody in, or was wiped. */
+    if (!f->auth.enabled)
+        return NULL;
+    for (size_t i = 0; i < restored->user_count; i++) {
+        const struct auth_user *then = &restored->users[i];
+        struct auth_user *now = auth_store_user(&f->auth, buf_bytes(&then->name));
+        const char *what = NULL;
+
+        if (now == NULL)
+            what = "the deleted user";
+        else if (then->password.len > 1 && /* A shorter hash matches no password. */
+                 !bytes_eq(buf_bytes(&then->password), buf_bytes(&now->password)))
+            what = "an earlier password of the user";
+        else if (has_lost_permissions(&f->auth, now, restored, then))
+            what = "revoked permissions of the user";
+        if (what != NULL)
+            return xasprintf("%s \"%.*s\"", what, (int)MIN(then->name.len, (size_t)80),
+                             (const char *)then->name.data);
+    }
+    return NULL;
+}
