@@ -24,6 +24,11 @@ enum option_code {
     OPTION_SKIP_HASH_CHECK,
     OPTION_BUMP_REVISION,
     OPTION_MARK_COMPACTED,
+    OPTION_RECOVER,
+    OPTION_FORMER_DIR,
+    OPTION_FORMER_WAL_DIR,
+    OPTION_ENABLE_AUTH,
+    OPTION_ALLOW_OLDER_USERS,
     OPTION_MEMBER_DIR,
     OPTION_MEMBER_WAL_DIR,
     OPTION_WITHOUT_V3,
@@ -50,6 +55,11 @@ static const struct option options[] = {
     {"skip-hash-check", optional_argument, NULL, OPTION_SKIP_HASH_CHECK},
     {"bump-revision", required_argument, NULL, OPTION_BUMP_REVISION},
     {"mark-compacted", optional_argument, NULL, OPTION_MARK_COMPACTED},
+    {"recover-above", required_argument, NULL, OPTION_RECOVER},
+    {"former-dir", required_argument, NULL, OPTION_FORMER_DIR},
+    {"former-wal-dir", required_argument, NULL, OPTION_FORMER_WAL_DIR},
+    {"enable-auth", optional_argument, NULL, OPTION_ENABLE_AUTH},
+    {"allow-older-users", optional_argument, NULL, OPTION_ALLOW_OLDER_USERS},
     {"member-dir", required_argument, NULL, OPTION_MEMBER_DIR},
     {"member-wal-dir", required_argument, NULL, OPTION_MEMBER_WAL_DIR},
     {"without-v3", no_argument, NULL, OPTION_WITHOUT_V3},
@@ -113,6 +123,19 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return read_number(value, &a->bump_revision);
     case OPTION_MARK_COMPACTED:
         return read_bool(value, &a->mark_compacted);
+    case OPTION_RECOVER:
+        a->recovers = true;
+        return read_number(value, &a->known_revision);
+    case OPTION_FORMER_DIR:
+        a->former_dir = value;
+        return true;
+    case OPTION_FORMER_WAL_DIR:
+        a->former_wal_dir = value;
+        return true;
+    case OPTION_ENABLE_AUTH:
+        return read_bool(value, &a->enables_auth);
+    case OPTION_ALLOW_OLDER_USERS:
+        return read_bool(value, &a->allows_older_users);
     case OPTION_MEMBER_DIR:
         a->member_dir = value;
         return true;
