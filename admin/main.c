@@ -127,6 +127,8 @@ static int run(const struct ctl_args *args, const char *name)
                                 command->cli.use + strcspn(command->cli.use, " "));
     if (command->changes_host && admin_lock_host() < 0)
         return -1;
+    if (command->changes_host)
+        admin_changed(false);
     if (!command->runs_on_copy && !in_pod() && placement_require_home() < 0)
         return -1;
     return command->run(args);

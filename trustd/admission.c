@@ -151,6 +151,37 @@ static int check_others(const struct trustd *t, struct request *r)
     return 0;
 }
 
+/* Fails if the host that is to be replaced works. The one at the caller's address is the caller itself,
+ * which has lost its key. Waits. */
+static int check_is_lost(struct trustd *t, struct request *r)
+{
+    const char *name = r->in.join.replace;
+    char id[PKI_ID_BYTES] = "";
+    bool is_running;
+
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_live && host.role != TRUST_CLIENT && strcmp(host.name, name) == 0 &&
+            strcmp(host.id, r->caller) != 0 && !is_former_key(t, r, host.id) &&
+            (*host.address == '\0' || strcasecmp(host.address, r->in.join.address) != 0))
+            snprintf(id, sizeof(id), "%s", host.id);
+    }
+    if (*id == '\0')
+        return 0;
+    if (strcmp(id, t->self.key_id) == 0)
+        is_running = true;
+    else if (cluster_member_of(t, host_of(t, id)) != NULL
+                 ? cluster_hears(t, name, &is_running, &r->error) < 0
+                 : roll_call_find(t, id, &is_running, &r->error) < 0)
+        return -1;
+    if (!is_running)
+        return 0;
+    return trust_fail(
+        &r->error, TRUST_CONFLICT,
+        "%s" TRUST_NOT_REMOVED
+        "it is running. --replace is for a lost host, whose name conclave status shows. To retire a host that works, use conclave leave on it",
+        name);
+}
+
 static int replace_other(struct trustd *t, struct request *r)
 {
     const char *replace = r->in.join.replace;
@@ -246,6 +277,9 @@ int op_join(struct trustd *t, struct request *r)
     bool replaces = *r->in.join.replace != '\0';
     char claim[PKI_ID_BYTES] = "";
 
+    /* A host that comes from the other side of a split has certificates of that side's CA. */
+    if (!registry_knows_issuer(t->registry, r->options.bundle.certificate))
+        r->options.bundle.certificate = "";
     if (is_enrolled_as_asked(t, r) && !replaces && !has_used_admission(t, r))
         return check_others(t, r) < 0 ? -1 : op_refresh_in_worker(t, r);
     if ((replaces && cluster_read(t, &r->error) < 0) ||
@@ -254,7 +288,8 @@ int op_join(struct trustd *t, struct request *r)
         check_room(t, r) < 0)
         return -1;
     /* A refused request must not be noted as a replacer, whose token outlasts a removal. */
-    if (replaces && removal_check(t, r->in.join.replace, r->caller, r) < 0)
+    if (replaces &&
+        (check_is_lost(t, r) < 0 || removal_check(t, r->in.join.replace, r->caller, r) < 0))
         return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||

@@ -1,9 +1,9 @@
 /*
- * Refuses the removal of a member while an application host or standby would not hear of it.
+ * Finds out which application hosts and standbys are present. One that is must not be replaced. One that is not
+ * blocks the removal of a member, because it would go on trusting that member.
  *
- * Such a host goes on trusting that member, and cannot tell its rescue from a rightful one. Hosts are
- * never called, so a host is present once it has asked a member that stays. That takes seconds, during
- * which the command repeats its request.
+ * Hosts are never called, so a host is present once it has asked a member that stays. That takes
+ * seconds, during which the command repeats its request.
  */
 #include <time.h>
 #include "lib/util/buf.h"
@@ -162,15 +162,36 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
         return 0;
     name = host_of(t, id).name;
     if (call.waits_since_ms > overdue_ms)
-        return trust_fail(
-            e, TRUST_BUSY,
-            "%s is removed only once these hosts have been in contact, unless you add "
-            "--ignore-absent: %.*s",
-            name, (int)missing.len, (const char *)missing.data);
+        return trust_fail(e, TRUST_BUSY,
+                          "%s" TRUST_NOT_REMOVED_YET
+                          "these hosts have been in contact, unless you add "
+                          "--ignore-absent: %.*s",
+                          name, (int)missing.len, (const char *)missing.data);
     peers_edit(&t->peers, id)->roll_call = (struct roll_call){0};
     return trust_fail(e, TRUST_CONFLICT,
-                      "%s was not removed, because these hosts are absent and would go on trusting "
+                      "%s" TRUST_NOT_REMOVED "these hosts are absent and would go on trusting "
                       "it: %.*s. Bring them back, or remove those that will never run again. To go "
                       "ahead anyway, add --ignore-absent, and keep %s off until they are back",
                       name, (int)missing.len, (const char *)missing.data, name);
+}
+
+/* The host may have been lost just after its last request, so only a later one shows that it runs. */
+int roll_call_find(struct trustd *t, const char *id, bool *ret_is_present, struct trust_error *e)
+{
+    int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
+    struct roll_call call = continue_call(t, host_of(t, id));
+    json_auto_t *heard = json_object();
+    int64_t heard_ms;
+    bool is_whole;
+
+    if (collect(t, id, heard, &is_whole, e) < 0)
+        return -1;
+    heard_ms = field_number(heard, id);
+    *ret_is_present = heard_ms > call.waits_since_ms;
+    if (!*ret_is_present && heard_ms != 0 && heard_ms > now_ms() - period_ms - LATENESS_MS)
+        return trust_fail(e, TRUST_BUSY,
+                          "%s" TRUST_NOT_REMOVED_YET "it has stayed silent for some seconds",
+                          host_of(t, id).name);
+    peers_edit(&t->peers, id)->roll_call = (struct roll_call){0};
+    return 0;
 }

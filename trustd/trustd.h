@@ -465,6 +465,9 @@ void roll_call_respond(struct trustd *t, struct request *r); /* to a `sync` with
 bool roll_call_is_silent(const struct trustd *t, const char *id, size_t voters);
 /* Fails until every application host and standby is in contact with a member other than `id`. Waits. */
 MUST_CHECK int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e);
+/* Whether the application host or standby `id` runs. TRUST_BUSY: it is too early to tell. Waits. */
+MUST_CHECK int roll_call_find(struct trustd *t, const char *id, bool *ret_is_present,
+                              struct trust_error *e);
 
 /* ---- exposure.c ---- */
 

@@ -150,6 +150,7 @@ static int rotate(const struct ctl_args *args)
         return -1;
     if (!ctl_args_bool(args, "finish")) {
         admin_progress("Creating a new CA.");
+        admin_changed(true);
         if (cluster_request(dir, "rotate", NULL, timeout_ms, NULL) < 0 ||
             await_hosts(dir, timeout_ms, true, &r) < 0)
             return -1;
@@ -157,6 +158,7 @@ static int rotate(const struct ctl_args *args)
     }
     if (await_hosts(dir, timeout_ms, false, &r) < 0)
         return -1;
+    admin_changed(r.ca.is_rotating);
     if (r.ca.is_rotating &&
         (confirm_finish(args, &r) < 0 ||
          cluster_request(dir, "rotate", rotate_finish_encode(!ctl_args_bool(args, "ignore-absent")),

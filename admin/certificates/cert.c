@@ -167,6 +167,7 @@ static int issue(const struct ctl_args *args)
     warn_of_unknown_user(name);
     pki_read(issued.certificate, &facts);
     endpoints = endpoints_of(&issued);
+    admin_changed(true);
     return admin_result(
         json_pack("{ss sI ss ss ss* ss}", "name", name, "expires", (json_int_t)facts.expires, "ca",
                   files.ca, "certificate", files.certificate, "key", files.key, "endpoints",
@@ -180,7 +181,9 @@ static int issue(const struct ctl_args *args)
 static int revoke_client(const struct ctl_args *args)
 {
     const char *name = args->argv[0];
-    json_auto_t *response = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *before = NULL, *response = NULL;
+    struct overview overview;
 
     if (!trust_is_name(name))
         return admin_fail_usage("NAME must have " TRUST_NAME_RULE);
@@ -188,8 +191,12 @@ static int revoke_client(const struct ctl_args *args)
             ctl_args_bool(args, "yes"),
             "Every client certificate for %s stops working, and its connections are closed.",
             name) < 0 ||
+        authority_ask(args, true, "overview", NULL, &before) < 0 ||
         authority_ask(args, true, "remove", remove_client_encode(name), &response) < 0)
         return -1;
+    overview = overview_decode(&pool, before);
+    admin_changed(holder_named(&overview.clients, name) != NULL ||
+                  holder_named(&overview.lapsed_clients, name) != NULL);
     return admin_result(json_pack("{ss}", "name", name), "Revoked the client certificates for %s.",
                         name);
 }
@@ -251,6 +258,7 @@ static int renew(const struct ctl_args *args)
             return -1;
     if (trust_host_read(dir, &host, &e) < 0)
         return admin_fail("%s", e.text);
+    admin_changed(true);
     return admin_result(
         json_pack("{ss sI}", "name", host.name, "expires", (json_int_t)host.expires),
         "The certificate of %s is valid until %s.", host.name, authority_date(host.expires).text);
@@ -259,7 +267,7 @@ static int renew(const struct ctl_args *args)
 static int lifetime(const struct ctl_args *args)
 {
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
-    json_auto_t *response = NULL;
+    json_auto_t *response = NULL, *change = NULL;
     int64_t seconds = 0;
 
     if (args->argc == 0) {
@@ -270,8 +278,10 @@ static int lifetime(const struct ctl_args *args)
                             authority_duration(seconds).text);
     }
     if (authority_read_duration("the lifetime", args->argv[0], &seconds) < 0 ||
-        authority_ask(args, true, "lifetime", lifetime_encode(seconds), &response) < 0)
+        authority_ask(args, true, "overview", NULL, &response) < 0 ||
+        authority_ask(args, true, "lifetime", lifetime_encode(seconds), &change) < 0)
         return -1;
+    admin_changed(overview_decode(&pool, response).lifetime_s != seconds);
     return admin_result(json_pack("{sI}", "lifetime_s", (json_int_t)seconds),
                         "Every host now gets a certificate that lives for %s.",
                         authority_duration(seconds).text);

@@ -4,13 +4,14 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/join_token.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
 static int create(const struct ctl_args *args)
 {
     static const char *const join_flags[] = {
-        [TRUST_MEMBER] = "", [TRUST_STANDBY] = "--standby ", [TRUST_PROXY] = "--proxy "};
+        [TRUST_MEMBER] = "", [TRUST_STANDBY] = " --standby", [TRUST_PROXY] = " --proxy"};
     int64_t uses = ctl_args_int(args, "uses");
     CLEANUP(freep) char *hosts = NULL;
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
@@ -23,6 +24,8 @@ static int create(const struct ctl_args *args)
         return admin_fail_usage("--role must be member, standby or proxy");
     if (uses < 0 || (uses == 0 && ctl_args_given(args, "uses")))
         return admin_fail_usage("--uses must be at least 1");
+    if (uses == 0)
+        uses = join_token_default_uses(role);
     if (authority_read_duration("--ttl", ctl_args_string(args, "ttl"), &ttl_s) < 0 ||
         authority_ask(args, true, "token-create", token_create_encode(role, ttl_s, uses),
                       &response) < 0)
@@ -32,15 +35,17 @@ static int create(const struct ctl_args *args)
     if (made.uses != uses)
         return admin_fail("the member that responded runs an earlier release, which cannot limit "
                           "the uses of a token. Upgrade the members first");
+    admin_changed(true);
     hosts = uses == 0 ? xstrdup("any number of hosts")
                       : xasprintf("%" PRId64 " host%s", uses, uses == 1 ? "" : "s");
     if (ctl_args_bool(args, "quiet"))
         return admin_result(json_incref(response), "%s", made.text);
-    return admin_result(json_incref(response),
-                        "To add a %s, run on its host:\n\n    conclave join %s%s\n\n"
-                        "The token %s is secret, and admits %s until %s.",
-                        trust_role_name(role), join_flags[role], made.text, made.id, hosts,
-                        authority_date(made.expires).text);
+    return admin_result(
+        json_incref(response),
+        "To add a %s, run `conclave join%s` on its host, and paste this token:\n\n    %s\n\n"
+        "The token %s is secret, and admits %s until %s.",
+        trust_role_name(role), join_flags[role], made.text, made.id, hosts,
+        authority_date(made.expires).text);
 }
 
 static char *describe_hosts(const struct token_info *token)
@@ -79,7 +84,8 @@ static int revoke_token(const struct ctl_args *args)
 {
     CLEANUP(freep) char *hosts = NULL;
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
-    json_auto_t *revoked = NULL;
+    json_auto_t *listed = NULL, *revoked = NULL;
+    struct token_list before;
     struct token_info info;
     const char *id = args->argv[0];
     struct trust_token token;
@@ -89,8 +95,13 @@ static int revoke_token(const struct ctl_args *args)
         id = token.id;
     if (strlen(id) != TRUST_TOKEN_ID_DIGITS || id[strspn(id, "0123456789abcdef")] != '\0')
         return admin_fail_usage("expected a whole token, or its ID of 8 hexadecimal digits");
-    if (authority_ask(args, true, "token-revoke", token_revoke_encode(id), &revoked) < 0)
+    if (authority_ask(args, true, "token-list", NULL, &listed) < 0 ||
+        authority_ask(args, true, "token-revoke", token_revoke_encode(id), &revoked) < 0)
         return -1;
+    before = token_list_decode(&pool, listed);
+    admin_changed(false);
+    FOR_EACH(valid, before.items, before.count)
+        admin_changed(strcmp(valid->id, id) == 0);
     info = token_info_decode(&pool, revoked);
     hosts = texts_describe(&info.hosts);
     json_object_set_new(revoked, "id", json_string(id));
@@ -108,7 +119,7 @@ static const struct ctl_flag create_flags[] = {
     {.name = "uses",
      .type = CTL_FLAG_INT,
      .initial = "0",
-     .usage = "number of hosts that the token admits (default: any number)"},
+     .usage = "number of hosts that the token admits (default: 1, but any number of proxies)"},
     {.name = "quiet",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

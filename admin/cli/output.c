@@ -18,6 +18,7 @@ enum { WAITING_REPEAT_S = 10 };
 static struct {
     const char *command;
     bool json, has_result, is_usage, is_catching;
+    bool may_change, has_changed;
     struct buf errors, warnings;
     char *waiting;
     time_t waiting_since;
@@ -143,9 +144,17 @@ char *admin_catch_end(void)
     return text;
 }
 
+void admin_changed(bool has_changed)
+{
+    output.may_change = true;
+    output.has_changed |= has_changed;
+}
+
 int admin_result(json_t *object, const char *fmt, ...)
 {
     FORMAT_TEXT(text, fmt);
+    if (output.may_change)
+        json_object_set_new(object, "changed", json_boolean(output.has_changed));
     if (output.json)
         json_dumpf(object, stdout, JSON_COMPACT);
     puts(output.json ? "" : text);

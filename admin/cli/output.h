@@ -34,6 +34,10 @@ int admin_fail_path(const char *path, int error);             /* `error` is an e
 void admin_catch_begin(void);
 char *admin_catch_end(void);
 
+/* Gives the JSON result the field `changed`, which is true once any call has said so. The functions that
+ * write a host's files or enable its units call it themselves. */
+void admin_changed(bool has_changed);
+
 /* Prints `object` with `-w json`, and otherwise the text and a newline. Takes `object`. Returns 0. */
 int admin_result(json_t *object, const char *fmt, ...) PRINTF_LIKE(2, 3);
 

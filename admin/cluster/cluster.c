@@ -11,7 +11,6 @@
 #include "lib/util/xmalloc.h"
 
 enum { POLL_FAST_MS = 50, POLL_SLOW_MS = 250, QUIET_MS = 1000, CALM_MS = 15000, VIEW_MS = 3000 };
-enum { TOKEN_TTL_S = 24 * 3600 };
 
 /* ---- waiting ---- */
 
@@ -93,17 +92,6 @@ int cluster_try_overview(const char *trust_dir, long timeout_ms, struct arena *p
 
     *ret = overview_decode(pool, r == 0 ? response : NULL);
     return r;
-}
-
-const char *cluster_create_token(const char *trust_dir, enum trust_role role, uint64_t timeout_ms,
-                                 struct arena *pool)
-{
-    json_auto_t *response = NULL;
-
-    if (cluster_request(trust_dir, "token-create", token_create_encode(role, TOKEN_TTL_S, 0),
-                        timeout_ms, &response) < 0)
-        return NULL;
-    return token_info_decode(pool, response).text;
 }
 
 /* ---- the members ---- */

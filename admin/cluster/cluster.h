@@ -53,10 +53,6 @@ int cluster_try_members(const char *trust_dir, long timeout_ms, struct arena *po
 int cluster_try_member_list(const char *socket, bool is_linearizable, struct arena *pool,
                             struct etcd_members *ret, struct trust_error *e);
 
-/* Returns a join token for any number of hosts and for 24 hours, or NULL after a reported failure. */
-const char *cluster_create_token(const char *trust_dir, enum trust_role role, uint64_t timeout_ms,
-                                 struct arena *pool);
-
 /* What the local member says of the cluster, which needs no quorum. */
 struct local_view {
     struct arena pool;

@@ -264,6 +264,7 @@ int admin_config_replace(const char *text, bool with_copy)
         return -1;
     if (old != NULL && strcmp(old, text) == 0)
         return 0;
+    admin_changed(true);
     file.with_copy = with_copy && old != NULL;
     r = config_file_install(&file, &copy);
     report_copy(copy);

@@ -135,6 +135,7 @@ int admin_write_file(const char *path, struct bytes text, mode_t mode)
     gid_t gid;
     int r;
 
+    admin_changed(true);
     admin_service_user(&uid, &gid);
     (void)tree_make_parents(draft, 0755); /* open reports what matters. */
     unlink(draft);
@@ -239,6 +240,9 @@ int admin_systemctl_argv(const char *const *argv)
 {
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
 
+    /* Commands also reload and restart units only to look at them afresh. */
+    if (strcmp(argv[1], "enable") == 0 || strcmp(argv[1], "disable") == 0)
+        admin_changed(true);
     if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) == 0)
         return 0;
     return admin_fail("systemctl %s failed: %s", argv[1], (const char *)err.data);

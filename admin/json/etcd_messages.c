@@ -114,6 +114,16 @@ json_t *etcd_login_encode(const char *user, const char *password)
     return json_pack("{ss ss}", "name", user, "password", password);
 }
 
+json_t *etcd_role_add_encode(const char *role)
+{
+    return json_pack("{ss}", "name", role);
+}
+
+json_t *etcd_role_grant_encode(const char *user, const char *role)
+{
+    return json_pack("{ss ss}", "user", user, "role", role);
+}
+
 json_t *etcd_v2_user_encode(const char *user, const char *password)
 {
     return json_pack("{ss ss}", "user", user, "password", password);

@@ -53,8 +53,10 @@ struct etcd_alarms etcd_alarms_decode(struct arena *pool, const json_t *response
 
 bool etcd_auth_is_enabled(const json_t *response);
 struct texts etcd_users_decode(struct arena *pool, const json_t *response);
-/* The request to log in, and the one to change a password. */
+/* The request to log in, and those to add a user and to change a password. */
 json_t *etcd_login_encode(const char *user, const char *password);
+json_t *etcd_role_add_encode(const char *role);
+json_t *etcd_role_grant_encode(const char *user, const char *role);
 json_t *etcd_v2_user_encode(const char *user, const char *password);
 /* The message of an error response of either API, or "". It belongs to `response`. */
 const char *etcd_error_message(const json_t *response);

@@ -1,6 +1,6 @@
 /*
- * `conclave init`: the CA, the first member, its proxy and its backups. The configuration lets the
- * member bootstrap only until it has done so, so a lost disk never becomes a new, empty cluster.
+ * `conclave init`: the CA, the first member, its logins, its proxy and its backups. The configuration
+ * lets the member bootstrap only until it has done so, so a lost disk never becomes a new, empty cluster.
  */
 #include "admin/membership/init.h"
 
@@ -14,8 +14,11 @@
 #include "admin/json/trustd_messages.h"
 #include "admin/membership/host_check.h"
 #include "lib/datadir/layout.h"
+#include "lib/trust/call.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
+
+enum { PASSWORD_DIGITS = 64 };
 
 static int read_lifetime(const struct ctl_args *args, int64_t *ret_s)
 {
@@ -101,49 +104,113 @@ static int check_history(const struct managed *m)
     return 0;
 }
 
-static int bootstrap(struct managed *m)
+/* Takes `request`. What exists already is the work of an interrupted attempt. `ret` may be NULL. */
+static int ask_member(const struct managed *m, const char *path, json_t *request, json_t **ret)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    json_auto_t *owned = request;
+    struct trust_error e;
+
+    while (trust_call_member(admin_socket(&m->settings), path, owned, CLUSTER_CALL_MS, ret, &e) <
+               0 &&
+           strstr(e.text, "already exists") == NULL)
+        if (!cluster_retry(&w, "the member", &e))
+            return -1;
+    return 0;
+}
+
+/* Nobody learns root's password. A user without one could never be given one. */
+static int enable_logins(const struct managed *m)
+{
+    char password[PASSWORD_DIGITS + 1];
+
+    admin_progress("Enabling logins.");
+    pki_random_hex(password, sizeof(password));
+    if (ask_member(m, "/v3/auth/user/add", etcd_login_encode("root", password), NULL) < 0 ||
+        ask_member(m, "/v3/auth/role/add", etcd_role_add_encode("root"), NULL) < 0 ||
+        ask_member(m, "/v3/auth/user/grant", etcd_role_grant_encode("root", "root"), NULL) < 0)
+        return -1;
+    return ask_member(m, "/v3/auth/enable", json_object(), NULL);
+}
+
+/* Logins are a part of the bootstrap, so they are never switched on in a cluster that has served. No
+ * client gets in before them: the member requires a certificate, and neither the proxy nor trustd runs. */
+static int bootstrap(struct managed *m, bool needs_logins)
 {
     if (managed_configure(m, true) < 0)
         return -1;
     admin_progress("Starting the first member.");
-    if (managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 || managed_wait_alone(m, false) < 0)
+    if (managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 || managed_wait_alone(m, false) < 0 ||
+        (needs_logins && enable_logins(m) < 0))
         return -1;
     return managed_configure(m, false);
+}
+
+static int report(const struct managed *m, bool is_repeated)
+{
+    json_auto_t *status = NULL;
+    CLEANUP(freep) char *summary = NULL;
+    json_t *result;
+    bool has_logins;
+
+    if (ask_member(m, "/v3/auth/status", json_object(), &status) < 0)
+        return -1;
+    has_logins = etcd_auth_is_enabled(status);
+    result = json_pack("{sb}", "auth", has_logins);
+    summary = xasprintf(
+        "The cluster %s runs, with the member %s at %s. Applications on this host use %s.\n%s",
+        m->host.cluster, m->host.name, m->host.address,
+        admin_setting(&m->settings, "cluster-proxy"),
+        has_logins
+            ? "They need a login (docs/access.md). Root on a member's host needs none for conclavectl."
+            : "Logins are off, so every program on a joined host can read and write all keys.");
+    if (!is_repeated)
+        return managed_invite(m, result, summary);
+    managed_describe(m, result);
+    return admin_result(result, "%s\nTo add a host, get a token with `conclave token create`.",
+                        summary);
 }
 
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
-    CLEANUP(freep) char *summary = NULL;
+    bool is_repeated;
 
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
         init_plan(&m, args) < 0 || check_history(&m) < 0 || host_check(&m, TRUST_MEMBER) < 0 ||
         init_create_ca(&m, args) < 0)
         return -1;
+    /* Starting the timer is the last step before the tokens, so no two runs make them. */
+    is_repeated = has_bootstrapped(&m) && admin_unit_is_running(UNIT_BACKUP_TIMER);
     if (has_bootstrapped(&m) ? managed_start(UNIT_MEMBER, false, m.timeout_ms) < 0
-                             : bootstrap(&m) < 0)
+                             : bootstrap(&m, !ctl_args_bool(args, "no-auth")) < 0)
         return -1;
     if (managed_start(UNIT_TRUST, false, m.timeout_ms) < 0 || managed_serve(&m, false) < 0 ||
         managed_back_up(&m) < 0)
         return -1;
-    summary = xasprintf(
-        "The cluster %s runs, with the member %s at %s. Applications on this host use "
-        "%s.\nUntil users are enabled, every program on a joined host can read and "
-        "write all keys.",
-        m.host.cluster, m.host.name, m.host.address, admin_setting(&m.settings, "cluster-proxy"));
-    return managed_invite(&m, json_object(), summary);
+    return report(&m, is_repeated);
 }
 
-static const struct ctl_flag flags[] = {INIT_FLAGS, ADMIN_FLAG_TIMEOUT("2m"), {0}};
+static const struct ctl_flag flags[] = {
+    INIT_FLAGS,
+    {.name = "no-auth",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "create the cluster without logins, open to every program on a joined host"},
+    ADMIN_FLAG_TIMEOUT("2m"),
+    {0},
+};
 
 const struct admin_command admin_init = {
-    .cli = {.use = "init",
-            .summary = "Create a cluster with this host as its first member",
-            .description =
-                "Creates a CA, starts the member, the local proxy and daily backups, and "
-                "prints the lines\nwith which other hosts join. Running it again resumes "
-                "it, and prints new tokens.",
-            .flags = flags},
+    .cli =
+        {.use = "init",
+         .summary = "Create a cluster with this host as its first member",
+         .description =
+             "Creates a CA, starts the member, enables logins, starts the local proxy and daily "
+             "backups,\nand prints the tokens with which other hosts join. Running it again "
+             "resumes it. Once it is\ncomplete, that neither makes tokens nor switches logins on "
+             "or off.",
+         .flags = flags},
     .run = run,
     .changes_host = true,
 };

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
+#include "admin/cluster/join_token.h"
 #include "admin/membership/host_check.h"
 #include "admin/membership/managed.h"
 #include "admin/membership/shared_settings.h"
@@ -23,7 +24,6 @@
 #include "admin/host/exposure.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
-#include "lib/util/fs/small_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -57,32 +57,6 @@ static void join_fini(struct join *j)
 
 /* ---- the command line ---- */
 
-static int read_token(const struct ctl_args *args, struct trust_token *ret)
-{
-    const char *file = ctl_args_string(args, "token-file");
-    const char *text = args->argc > 0 ? args->argv[0] : getenv("CONCLAVE_JOIN_TOKEN");
-    CLEANUP(buf_fini) struct buf content = BUF_INIT;
-    struct trust_error e;
-
-    if (args->argc > 1)
-        return admin_fail_usage(
-            "too many arguments; a token is one word, so copy it again without spaces or line breaks");
-    if (*file != '\0') {
-        int r = small_file_read(file, &content);
-
-        if (args->argc > 0)
-            return admin_fail_usage("give either a token or --token-file");
-        if (r < 0)
-            return admin_fail_path(file, r);
-        buf_append_u8(&content, '\0');
-        text = (const char *)content.data;
-    }
-    if (text == NULL)
-        return admin_fail_usage("a token is required: as an argument, by --token-file, or in "
-                                "CONCLAVE_JOIN_TOKEN");
-    return trust_token_parse(text, ret, &e) < 0 ? admin_fail_usage("%s", e.text) : 0;
-}
-
 static int read_flags(struct join *j, const struct ctl_args *args)
 {
     bool proxy = ctl_args_bool(args, "proxy"), standby = ctl_args_bool(args, "standby");
@@ -90,7 +64,7 @@ static int read_flags(struct join *j, const struct ctl_args *args)
 
     if (proxy && standby)
         return admin_fail_usage("give either --proxy or --standby");
-    if (read_token(args, &j->token) < 0)
+    if (join_token_read(args, &j->token) < 0)
         return -1;
     if (j->token.role != role)
         return admin_fail_usage(
@@ -295,12 +269,6 @@ static int confirm(const struct join *j, bool yes)
     if (j->replace != NULL && !j->has_current_data)
         buf_appendf(&text, "The host %s will be removed from the cluster, and its key revoked.\n",
                     j->replace);
-    /* The cluster tells a host nothing about its members before that host has joined. */
-    if (j->replace != NULL && !j->has_current_data && strcmp(j->replace, m->host.name) != 0)
-        buf_appendf(
-            &text,
-            "This happens even if %s is running and healthy, and its applications lose access. If it is a member, conclave status on another one shows whether it runs.\n",
-            j->replace);
     if (m->is_enrolled && !j->is_accepted && !m->host.is_removed)
         buf_appendf(&text,
                     "This host has the keys of the %s %s of a cluster named %s, and the token's "
@@ -329,6 +297,9 @@ static void note_removal(struct join *j, const struct trust_error *e)
 {
     if (e == NULL)
         j->replaced = REPLACED_REMOVED;
+    else if (strstr(e->text, TRUST_NOT_REMOVED) != NULL ||
+             strstr(e->text, TRUST_NOT_REMOVED_YET) != NULL)
+        j->replaced = REPLACED_UNTOUCHED;
     else if (j->replaced == REPLACED_UNTOUCHED &&
              (e->code == TRUST_FAILED || trust_should_retry(e)))
         j->replaced = REPLACED_PERHAPS;
@@ -687,6 +658,7 @@ static int fail_after_removal(const struct join *j)
 static int run(const struct ctl_args *args)
 {
     CLEANUP(join_fini) struct join j = {0};
+    struct trust_host before;
 
     if (read_flags(&j, args) < 0 || managed_open(&j.m, args) < 0 ||
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
@@ -696,8 +668,11 @@ static int run(const struct ctl_args *args)
         confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
         refuse_working_member(&j) < 0) /* The question may have been open for long. */
         return -1;
+    before = j.m.host;
     if (replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
         return fail_after_removal(&j);
+    admin_changed(!j.is_accepted || j.m.host.issued != before.issued ||
+                  j.m.host.has_authority != before.has_authority);
     if (j.replace != NULL)
         removal_ask_and_warn(j.m.trust_dir);
     return report(&j.m);
@@ -712,10 +687,10 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "join as a standby, which replaces a lost member"},
-    MANAGED_FLAG_TEXT("replace", "take the place of the host with this name"),
+    MANAGED_FLAG_TEXT("replace", "take the place of the lost host with this name"),
     MANAGED_FLAG_IGNORE_ABSENT,
     MANAGED_FLAG_TEXT("auth-token", "the setting auth-token, for a cluster that issues JWTs"),
-    MANAGED_FLAG_TEXT("token-file", "read the token from this file"),
+    JOIN_TOKEN_FLAG_FILE,
     MANAGED_FLAGS,
     ADMIN_FLAG_TIMEOUT("10m"),
     ADMIN_FLAG_YES,
@@ -723,14 +698,15 @@ static const struct ctl_flag flags[] = {
 };
 
 const struct admin_command admin_join = {
-    .cli = {.use = "join [TOKEN]",
-            .summary = "Add this host to a cluster",
-            .description =
-                "The token may also be in CONCLAVE_JOIN_TOKEN. Hosts may join at the same "
-                "time, and running\nthe command again resumes it. It asks before it "
-                "replaces a host or sets old data aside.",
-            .flags = flags},
+    .cli =
+        {.use = "join [TOKEN]",
+         .summary = "Add this host to a cluster",
+         .description =
+             "It asks for the token, or reads it from standard input or CONCLAVE_JOIN_TOKEN. Hosts "
+             "may join\nat the same time, and running the command again resumes it. It asks before "
+             "it replaces a host\nor sets old data aside.",
+         .flags = flags},
     .run = run,
-    .args_max = SIZE_MAX, /* read_token explains a token that was split. */
+    .args_max = SIZE_MAX, /* join_token_read explains a token that was split. */
     .changes_host = true,
 };

@@ -259,9 +259,9 @@ static int run(const struct ctl_args *args)
         check_keep_proxy(&l) < 0)
         return -1;
     if (!l.m.has_config && !l.m.is_enrolled)
-        return managed_forget(&l.m) < 0 ? -1
-                                        : admin_result(json_pack("{sb}", "changed", false),
-                                                       "This host is not part of a cluster.");
+        return managed_forget(&l.m) < 0
+                   ? -1
+                   : admin_result(json_object(), "This host is not part of a cluster.");
     if (l.force && !l.keep_proxy && is_copy(&l.m))
         return leave_as_copy(&l, ctl_args_bool(args, "yes"));
     name = xstrdup(own_name(&l.m));
@@ -275,7 +275,8 @@ static int run(const struct ctl_args *args)
             "%s had the CA key, so its removal is incomplete until all hosts have confirmed it "
             "and the old CA is dropped. Until then, conclave status on a member reports it.",
             name);
-    return admin_result(json_pack("{sbsb}", "changed", true, "proxy", l.keep_proxy), "%s %s.", name,
+    admin_changed(true);
+    return admin_result(json_pack("{sb}", "proxy", l.keep_proxy), "%s %s.", name,
                         l.keep_proxy ? "now runs only the local proxy" : "has left the cluster");
 }
 

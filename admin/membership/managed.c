@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "admin/host/address.h"
 #include "admin/cluster/cluster.h"
+#include "admin/cluster/join_token.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
@@ -22,6 +23,7 @@
 #define BACKUP_RECORD "/var/cache/conclave-backup/last"
 
 enum { CLIENT_PORT = 2379, PEER_PORT = 2380 };
+enum { INVITED_MEMBERS = 2 }; /* for a cluster of three */
 
 /* ---- the present state ---- */
 
@@ -338,6 +340,7 @@ int managed_start(const char *unit, bool restart, uint64_t timeout_ms)
 
     if (strcmp(state, "enabled") != 0 && admin_systemctl("enable", unit) < 0)
         return -1;
+    admin_changed(restart || !admin_unit_is_running(unit));
     admin_unit_reset_failed(unit);
     if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
         return managed_fail_with_log(unit, "did not start");
@@ -419,26 +422,31 @@ int managed_back_up(const struct managed *m)
     return admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER);
 }
 
+void managed_describe(const struct managed *m, json_t *result)
+{
+    json_object_set_new(result, "cluster", json_string(m->host.cluster));
+    json_object_set_new(result, "name", json_string(m->host.name));
+    json_object_set_new(result, "address", json_string(m->host.address));
+}
+
 int managed_invite(const struct managed *m, json_t *object, const char *summary)
 {
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     json_auto_t *result = object;
-    const char *member = cluster_create_token(m->trust_dir, TRUST_MEMBER, m->timeout_ms, &pool),
-               *proxy;
+    const char *members, *proxy;
 
-    if (member == NULL ||
-        (proxy = cluster_create_token(m->trust_dir, TRUST_PROXY, m->timeout_ms, &pool)) == NULL)
+    members = join_token_invite(m->trust_dir, TRUST_MEMBER, INVITED_MEMBERS, m->timeout_ms, &pool,
+                                result);
+    if (members == NULL || (proxy = join_token_invite(m->trust_dir, TRUST_PROXY, 1, m->timeout_ms,
+                                                      &pool, result)) == NULL)
         return -1;
-    json_object_set_new(result, "cluster", json_string(m->host.cluster));
-    json_object_set_new(result, "name", json_string(m->host.name));
-    json_object_set_new(result, "address", json_string(m->host.address));
-    json_object_set_new(result, "member_token", json_string(member));
-    json_object_set_new(result, "proxy_token", json_string(proxy));
-    return admin_result(TAKE(result),
-                        "%s\n\nTo add a member, run on its host:\n\n    conclave join %s\n\n"
-                        "To add an application host, run there:\n\n    conclave join --proxy %s\n\n"
-                        "The tokens are secret, and expire in 24 hours.",
-                        summary, member, proxy);
+    managed_describe(m, result);
+    return admin_result(
+        TAKE(result),
+        "%s\n\nTo add a member, run `conclave join` on its host, and paste a token. Each admits one host:\n\n%s\n"
+        "To add application hosts, run `conclave join --proxy` on each, and paste this token:\n\n%s\n"
+        "The tokens are secret, and expire in 24 hours.",
+        summary, members, proxy);
 }
 
 /* ---- the keys ---- */

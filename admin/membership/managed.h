@@ -74,7 +74,9 @@ int managed_serve(const struct managed *m, bool restart);
 int managed_stop_all(void);
 /* Makes a first backup and enables the timer, unless that runs. A failed backup is a warning. */
 int managed_back_up(const struct managed *m);
-/* Prints the command's result: `summary`, and the lines with which other hosts join. Takes `object`. */
+/* Adds the names of the cluster and of this host, and its address, to a command's result. */
+void managed_describe(const struct managed *m, json_t *result);
+/* Prints the command's result: `summary`, and new tokens with which other hosts join. Takes `object`. */
 int managed_invite(const struct managed *m, json_t *object, const char *summary);
 
 /* Fails unless this host has the CA key, which a rescue or restore needs. */

@@ -216,6 +216,7 @@ static int report(const char *name, bool is_member, bool had_ca_key, const json_
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
             name, revoked.valid_token);
+    admin_changed(true);
     return admin_result(json_pack("{sssbsbsbso*so*}", "name", name, "member", is_member, "revoked",
                                   response != NULL, "rotating", revoked.is_rotating, "complete",
                                   had_ca_key ? json_boolean(is_complete) : NULL, REMOVAL_FIELD,

@@ -77,9 +77,9 @@ static int run(const struct ctl_args *args)
     if (managed_open(&m, args) < 0)
         return -1;
     if (!m.has_config && !m.is_enrolled)
-        return managed_forget(&m) < 0 ? -1
-                                      : admin_result(json_pack("{sb}", "changed", false),
-                                                     "This host is not part of a cluster.");
+        return managed_forget(&m) < 0
+                   ? -1
+                   : admin_result(json_object(), "This host is not part of a cluster.");
     s = placement_find(&m.settings);
     if (check_is_copy(&m, &s, ctl_args_bool(args, "this-is-a-copy")) < 0)
         return -1;
@@ -94,7 +94,8 @@ static int run(const struct ctl_args *args)
             0 ||
         leave_clear_host(&m) < 0 || drop_keys(&m, s.original_responds) < 0)
         return -1;
-    return admin_result(json_pack("{sb}", "changed", true),
+    admin_changed(true);
+    return admin_result(json_object(),
                         "This machine is no longer a copy of %s. It may join as a new host, under "
                         "another --name.",
                         m.host.name);

@@ -7,11 +7,11 @@
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/join_token.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
 #include "lib/trust/host.h"
 #include "lib/util/cluster/hosts.h"
-#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { SEARCH_MS = 2000 };
@@ -44,7 +44,7 @@ static int check_is_first(const struct secure_host *h)
         if (!host_same_address(address, h->address) && has_trustd(address, key))
             return admin_fail(
                 "%s has begun to secure this cluster. Run `conclave secure` there, and "
-                "here the line that it prints",
+                "use here a token that it prints",
                 member->name);
     }
     return 0;
@@ -81,22 +81,25 @@ static int create_authority(const struct secure_host *h)
 static int print_tokens(const struct secure_host *h, json_t *result)
 {
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
-    const char *member, *standby, *proxy;
+    CLEANUP(freep) char *why = NULL;
+    size_t listed = secure_list_members(&pool, &why).count;
+    const char *members, *standby, *proxy;
 
-    if ((member = cluster_create_token(h->trust_dir, TRUST_MEMBER, h->timeout_ms, &pool)) == NULL ||
-        (standby = cluster_create_token(h->trust_dir, TRUST_STANDBY, h->timeout_ms, &pool)) ==
-            NULL ||
-        (proxy = cluster_create_token(h->trust_dir, TRUST_PROXY, h->timeout_ms, &pool)) == NULL)
+    if ((members = join_token_invite(h->trust_dir, TRUST_MEMBER, listed > 1 ? listed - 1 : 1,
+                                     h->timeout_ms, &pool, result)) == NULL ||
+        (standby = join_token_invite(h->trust_dir, TRUST_STANDBY, 1, h->timeout_ms, &pool,
+                                     result)) == NULL ||
+        (proxy = join_token_invite(h->trust_dir, TRUST_PROXY, 1, h->timeout_ms, &pool, result)) ==
+            NULL)
         return -1;
-    json_object_set_new(result, "member_token", json_string(member));
-    json_object_set_new(result, "standby_token", json_string(standby));
-    json_object_set_new(result, "proxy_token", json_string(proxy));
-    return admin_result(json_incref(result),
-                        "%s has its certificate. Within 24 hours, run on each other member:\n\n"
-                        "    conclave secure %s\n\nOn each standby:\n\n    conclave secure %s\n\n"
-                        "On each host that has only the proxy:\n\n    conclave secure %s\n\n"
-                        "Then, once, on any member:\n\n    conclave secure --finish",
-                        h->name, member, standby, proxy);
+    return admin_result(
+        json_incref(result),
+        "%s has its certificate. Within 24 hours, run `conclave secure --token-file -` on each other host, "
+        "and paste a token.\n\nFor the members, one each:\n\n%s\n"
+        "For one standby (conclave token create --role standby makes more):\n\n%s\n"
+        "For all hosts that have only the proxy:\n\n%s\n"
+        "Then, once, on any member:\n\n    conclave secure --finish",
+        h->name, members, standby, proxy);
 }
 
 /* ---- the other hosts ---- */
@@ -134,8 +137,9 @@ static bool names_known_member(const struct secure_host *h, const struct trust_t
 static int check_token(const struct secure_host *h, const struct trust_token *token)
 {
     if (token->role != h->role)
-        return admin_fail("this host is a %s, and the token is for a %s: use the line for its role",
-                          trust_role_name(h->role), trust_role_name(token->role));
+        return admin_fail(
+            "this host is a %s, and the token is for a %s: use the token for its role",
+            trust_role_name(h->role), trust_role_name(token->role));
     if (!names_known_member(h, token))
         return admin_fail("the token leads to %s, which this host does not know as a member. If it "
                           "is one, add it to cluster.members in %s",
@@ -226,24 +230,6 @@ static int begin(const struct secure_host *h, const struct trust_token *token)
         h->name);
 }
 
-static int read_token(const struct ctl_args *args, struct trust_token *ret)
-{
-    const char *file = ctl_args_string(args, "token-file");
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    struct trust_error error;
-    int r = *file != '\0' ? small_file_read(file, &text) : 0;
-
-    if (r < 0)
-        return admin_fail_path(file, r);
-    if (*file != '\0' && args->argc > 0)
-        return admin_fail_usage("give either a token or --token-file");
-    buf_append_u8(&text, '\0');
-    if (trust_token_parse(args->argc > 0 ? args->argv[0] : (const char *)text.data, ret, &error) <
-        0)
-        return admin_fail_usage("%s", error.text);
-    return 0;
-}
-
 static int run(const struct ctl_args *args)
 {
     bool finishes = ctl_args_bool(args, "finish");
@@ -253,13 +239,14 @@ static int run(const struct ctl_args *args)
 
     if (finishes && has_token)
         return admin_fail_usage("--finish takes no token");
-    if (has_token && read_token(args, &token) < 0)
+    if (has_token && join_token_read(args, &token) < 0)
         return -1;
     /* --finish waits for conclave-secure.service, which needs this host's lock. */
     if (finishes && geteuid() != 0 && *admin_path("") == '\0')
         return admin_fail("run this command as root");
     if ((!finishes && admin_lock_host() < 0) || secure_host_load(args, &h) < 0)
         return -1;
+    admin_changed(false);
     if (finishes)
         return secure_finish(&h, ctl_args_bool(args, "yes"));
     if (ctl_args_bool(args, "end"))
@@ -280,10 +267,7 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_STRING,
      .initial = "",
      .usage = "address for an only member whose peer URL is on the loopback interface"},
-    {.name = "token-file",
-     .type = CTL_FLAG_STRING,
-     .initial = "",
-     .usage = "read the token from this file"},
+    JOIN_TOKEN_FLAG_FILE,
     {.name = "end",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
@@ -298,7 +282,7 @@ const struct admin_command admin_secure = {
     .cli = {.use = "secure [TOKEN]",
             .summary = "Move a running cluster to mutual TLS without an outage",
             .description =
-                "Run it without a token on one member: it creates the CA and prints the command "
+                "Run it without a token on one member: it creates the CA and prints the tokens "
                 "for the other\n"
                 "hosts. The hosts restart one at a time, and again after --finish. Until then, "
                 "hosts and\n"

@@ -179,6 +179,7 @@ static int decide(const struct secure_host *h, bool yes)
 
     if (cluster_get_overview(h->trust_dir, h->timeout_ms, &pool, &overview) < 0)
         return -1;
+    admin_changed(!overview.is_secured);
     if (overview.is_secured)
         return 0;
     members = secure_list_members(&pool, &why);

@@ -220,10 +220,14 @@ static void check_open(struct checkup *d, const struct survey_member *m)
                     : to_clients ? "client or peer port"
                                  : "peer port",
                     m->name);
+    /* That suits development, and clients that all have certificates. Only a host knows of its proxy. */
+    else if (fact(m->facts, M_AUTH_ENABLED) == 0)
+        checkup_add(
+            d, GRADE_SKIPPED, 0,
+            "logins are off, so whoever gets in by a certificate, a proxy or loopback can use all keys");
     else if (fact(m->facts, M_OPEN_TO_CLIENTS) == 0)
-        checkup_add(d, GRADE_OK, 0, "%s lets no other host in without a certificate%s", m->name,
-                    fact(m->facts, M_AUTH_ENABLED) == 0 ? "; users are not enabled"
-                                                        : " or a login");
+        checkup_add(d, GRADE_OK, 0, "%s lets no other host in without a certificate or a login",
+                    m->name);
 }
 
 /* Without a record, backups may be made in another way. Only a host's own doctor can tell. */
@@ -345,7 +349,7 @@ const struct check checks_of_cluster[] = {
      .advice =
          "Pass --user and the TLS flags. The members must serve /metrics at their client URLs."},
     /* Warns if other hosts can use a member's peer port without a certificate, or its client port
-     * with neither a certificate nor a login. */
+     * with neither a certificate nor a login. It passes only if logins are enabled. */
     {"open", check_open, .advice = ADVICE_OPEN},
     /* Warns if the newest backup that `conclave-backup.service` has made is older than
      * `--max-backup-age` ({CHECKUP_BACKUP_AGE_H_MAX h}), or is dated more than an hour in the

@@ -192,6 +192,20 @@ static bool is_promoted(const struct trust_host *own, const struct trust_token *
     return own != NULL && own->role == TRUST_PROXY && trust_role_serves(token->role);
 }
 
+/* The cluster keeps those that are still good. */
+static void add_certificates(const char *dir, json_t *request)
+{
+    static const char *const fields[][2] = {{"certificate", TRUST_CERT_FILE},
+                                            {"proxy_certificate", TRUST_PROXY_FILE}};
+
+    for (size_t i = 0; i < ARRAY_LEN(fields); i++) {
+        CLEANUP(freep) char *file = trust_file_read(dir, fields[i][1], NULL);
+        CLEANUP(freep) char *certificate = file != NULL ? pki_first_certificate(file) : NULL;
+
+        json_object_set_new(request, fields[i][0], json_string(certificate));
+    }
+}
+
 static int enroll_at(const char *dir, const char *address, const char *key,
                      const struct trust_enroll_args *a, const struct trust_host *own,
                      const json_t *responses, struct trust_error *e)
@@ -223,6 +237,8 @@ static int enroll_at(const char *dir, const char *address, const char *key,
             "%s runs an earlier release, which cannot give an application host the new "
             "key that a %s needs. Upgrade a member, or run `conclave leave` here first",
             address, trust_role_name(token->role));
+    if (own != NULL)
+        add_certificates(dir, request);
     peer.authorities = authority;
     if (trust_call_by_token(dir, peer, token, a->terms != NULL ? "terms" : "join", request, JOIN_MS,
                             &bundle, e) < 0)

@@ -60,6 +60,10 @@ struct trust_terms {
     unsigned int client_port, peer_port;
 };
 
+/* The text of a refusal has one of these after a host's name only while that host is still in the cluster. */
+#define TRUST_NOT_REMOVED " was not removed, because "
+#define TRUST_NOT_REMOVED_YET " is removed only once "
+
 struct trust_enroll_args {
     const struct trust_token *token; /* gives the role */
     const char *name;

@@ -23,6 +23,11 @@ def result(host, command, status=0):
     return json.loads(host.sh(f"conclave {command} -w json 2>stderr", status=status))
 
 
+def invite(member):
+    """Tokens for a scenario that joins many hosts."""
+    return {f"{role}_token": result(member, f"token create --role {role} --uses 20")["token"] for role in ("member", "proxy")}
+
+
 def refused(host, command, *words, status=1):
     error = result(host, command, status)["error"]
     for word in words:

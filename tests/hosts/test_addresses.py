@@ -3,7 +3,7 @@
 import json
 
 from tests.hosts import machines
-from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
+from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, invite, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import Runbook
@@ -79,9 +79,10 @@ def expect_powerless(s, name, role="", advice="`conclave reset`"):
 def cluster_forms(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, Host.install)
-    first = result(s.n1, "init")
+    s.n1.sh("conclave init --no-auth")
+    first = invite(s.n1)
     s.tokens = {"": first["member_token"], "--proxy": first["proxy_token"],
-                "--standby": result(s.n1, "token create --role standby")["token"]}
+                "--standby": result(s.n1, "token create --role standby --uses 20")["token"]}
     roles = {s.n2: "", s.n3: "", s.app: "--proxy", s.spare: "--standby"}
     at_once(list(roles), lambda host: host.sh(f"conclave join {roles[host]} {s.tokens[roles[host]]}"))
     s.copy.receive(max(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")

@@ -185,7 +185,7 @@ def cluster_forms(s, version):
         host.install(version)
 
     at_once(s.joined, prepare)
-    s.n1.sh("conclave init")
+    s.n1.sh("conclave init --no-auth")
     s.n2.sh(f"conclave join {s.token('member')}")
     s.n3.sh(f"conclave join --data-dir /data/c {s.token('member')}")
     s.app.sh(f"conclave join --proxy {s.token('proxy')}")

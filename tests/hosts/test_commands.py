@@ -4,7 +4,7 @@ import json
 import re
 
 from tests.hosts import machines
-from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, ip, refused, refused_soon, result
+from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, invite, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually, kill_before
 from tests.hosts.scenario import live, scenario
@@ -54,7 +54,8 @@ def init_takes_the_default_route(s):
     ip(s.n1, "link add other up type veth peer name other2", "address add 192.168.7.1/24 dev other",
        "route add default via 10.0.0.254")
     expect("not the default route's address", result(s.n1, "init --data-dir /srv/store")["address"] == "10.0.0.1")
-    s.tokens = result(s.n1, "init")
+    expect("a repeated init", result(s.n1, "init")["changed"], False)
+    s.tokens = invite(s.n1)
     s.n1.sh("test -d /srv/store/member; ls /var/lib/conclave-backup/*.db; conclavectl put greeting hello")
     advice = refused(s.n1, "init --name other", "already the member n1")
     expect_in("only voting member", s.n1.sh(re.search("`(.*)`", advice)[1] + " --yes", status=1))
@@ -76,24 +77,24 @@ def abandoned_join_is_named_and_removed(s):
     expect_in("with which n3 joined, is revoked too", advice)
     refused(s.n3, f"{join} --yes", "was revoked")
     s.n2.sh(f"conclave {join}")
-    s.tokens = result(s.n1, "init")
+    s.tokens = invite(s.n1)
     s.n3.sh("rm /etc/systemd/system/conclave.service.d/no.conf; systemctl daemon-reload")
 
 
 def tokens_come_from_a_file_or_variable(s):
     s.n2.sh(f"echo {s.tokens['member_token']} >token; conclave join --token-file token")
     s.n3.sh(f"CONCLAVE_JOIN_TOKEN={s.tokens['proxy_token']} conclave join --proxy --yes")
-    s.n1.sh("conclavectl user add root:secret; conclavectl user grant-role root root; conclavectl auth enable")
+    s.n1.sh("echo secret | conclave reset-password")
     s.load = Load(s.n3, [], others=[s.n1], user="root", password="secret")
 
 
 def join_refuses(s):
     member, proxy = s.tokens["member_token"], s.tokens["proxy_token"]
-    refused(s.n3, "join", "a token is required", status=2)
+    refused(s.n3, "join </dev/null", "a token is required", status=2)
     refused(s.n3, f"join {member[:-3]}", "token", status=2)
     refused(s.n3, f"join {member[:30]} {member[30:]}", "one word", status=2)
     refused(s.n3, f"join --replace n1 {member}", "--yes")
-    expect_in("even if n1 is running", s.n3.sh("cat stderr"))
+    refused(s.n3, f"join --replace n1 --yes {member}", "n1 was not removed, because it is running")
     refused(s.n3, f"join {proxy}", "for a proxy", status=2)
     refused(s.n3, f"join {member[:-8]}00000000", "does not know this token")
     refused(s.n3, f"join --timeout 1s {member.replace('_2382_', '_2383_')}", ":2383", "a new token")

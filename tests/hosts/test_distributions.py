@@ -70,9 +70,9 @@ def bare_hosts_install(s):
 
 
 def cluster_forms(s):
-    tokens = result(s.n1, "init")
-    for member in (s.n2, s.n3):
-        member.sh(f"conclave join {tokens['member_token']}")
+    tokens = result(s.n1, "init --no-auth")
+    for member, token in zip((s.n2, s.n3), tokens["member_tokens"], strict=True):
+        member.sh(f"conclave join {token}")
     s.app.sh(f"conclave join --proxy {tokens['proxy_token']}")
     expect_members(s.n1, "n1", "n2", "n3")
     expect_running(s.n2, "old", *UNITS)

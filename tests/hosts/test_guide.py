@@ -12,6 +12,7 @@ from tests.lib import bucket, expect, expect_in
 
 MEMBERS = ["n1", "n2", "n3"]
 KEYS = ["/shop/banner", "sale", "/shop/currency", "EUR"]
+PASSWORD = "typed-twice"
 SECRETS = ("backup.key", "bucket.env")
 
 
@@ -50,17 +51,18 @@ def installing_starts_nothing(s):
 
 def cluster_forms(s):
     said = s.book.follow("Form the cluster")
-    for text in ("To add a member, run on its host:", "To add an application host, run there:", "expire in 24 hours",
+    for text in ("To add a member, run `conclave join` on its host", "run `conclave join --proxy` on each", "expire in 24 hours",
                  "n2 is a member of the cluster conclave. Applications on this host use http://127.0.0.1:2379."):
         expect_in(text, said)
     s.expect_healthy()
 
 
 def login_is_required(s):
-    expect("the last line", s.book.follow("Require a login").splitlines()[-1], "Authentication Enabled")
-    s.book.values["PASSWORD"] = s.n1.sh("cat shop.password; rm root.password shop.password").strip()
+    expect_in("user name is empty", s.n1.sh("setpriv --reuid nobody conclavectl put k v", status=1))
+    s.book.values |= {"PASSWORD": PASSWORD, "user add shop": f"user add shop < <(yes {PASSWORD})"}
+    s.book.follow("Add a user")
     s.expect_logins()
-    expect_in("shop", s.n2.sh("conclavectl --admin user list"))
+    expect_in("shop", s.n2.sh("conclavectl user list"))
 
 
 def backups_leave_the_hosts(s):

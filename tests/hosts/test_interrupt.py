@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.hosts import machines
-from tests.hosts.admin import TRUST
+from tests.hosts.admin import TRUST, result
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.scenario import live, scenario
 from tests.hosts.workspace import SCRATCH, run
@@ -26,11 +26,11 @@ class Site(machines.Site):
         while True:
             step += rng.randint(1, self.stride)
             expect(f"seed {self.seed}: `conclave {command}` makes no progress on {host.name}", step < 100000)
-            *_, result, status = ["", *host.sh(
+            *_, output, status = ["", *host.sh(
                 f"KILL_AT={step} KILL_PARENT=$$ LD_PRELOAD=/root/kill_at.so conclave {command} -w json 2>log && "
                 "echo 0 || echo $?").splitlines()]
-            if status == "0" or (done_if and done_if in result):
-                return json.loads(result)
+            if status == "0" or (done_if and done_if in output):
+                return json.loads(output)
             expect(lambda: f"seed {self.seed}, {host.name}: {command}: {host.sh('cat log')}", status == "137")
             self.kills += 1
 
@@ -62,14 +62,15 @@ def hosts_boot(s):
 
 
 def init_is_interrupted(s):
-    s.tokens = s.survive(s.n1, "init")
-    s.n1.sh(f"conclavectl put seed {s.seed}; ls /var/lib/conclave-backup/*.db")
+    expect("whether logins are on", s.survive(s.n1, "init")["auth"], True)
+    s.n1.sh(f"conclavectl auth disable; conclavectl put seed {s.seed}; ls /var/lib/conclave-backup/*.db")
     return s.check([s.n1])
 
 
 def concurrent_joins_are_interrupted(s):
-    s.survive(s.n3, f"join --proxy {s.tokens['proxy_token']}")
-    at_once([s.n2, s.n3], lambda host: s.survive(host, f"join {s.tokens['member_token']}"))
+    s.survive(s.n3, f"join --proxy {result(s.n1, 'token create --role proxy')['token']}")
+    tokens = {host: result(s.n1, "token create")["token"] for host in (s.n2, s.n3)}
+    at_once(list(tokens), lambda host: s.survive(host, f"join {tokens[host]}"))
     return s.check(s.hosts)
 
 

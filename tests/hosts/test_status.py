@@ -56,9 +56,8 @@ def expect_advice_without_rescue(host, phrase):
 def fresh_cluster_has_no_warning(s):
     at_once(s.hosts, lambda host: (host.boot(), host.install()))
     tokens = json.loads(s.n1.sh("conclave init -w json 2>/dev/null"))
-    at_once([s.n2, s.n3], lambda host: host.sh(f"conclave join {tokens['member_token']}"))
+    at_once([s.n2, s.n3], lambda host: host.sh(f"conclave join {tokens['member_tokens'].pop()}"))
     s.app.sh(f"conclave join --proxy {tokens['proxy_token']}")
-    s.n1.sh("conclavectl --admin user add root:lost; conclavectl --admin auth enable")
     for host in (s.n2, s.app):
         finds(host, backup="^ok", certificates="^ok.*renews itself", config="^ok", redundancy="^ok.*take 1 more")
         host.wait("conclave status")

@@ -68,8 +68,11 @@ def is_within(old, new):
 def earlier_revision_forms_a_cluster(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, lambda host: host.install("new" if host is s.n4 else "revision"))
-    s.book.follow("Form a cluster")
-    s.gone.sh(f"conclave join --proxy {s.book.tokens['proxy']}; systemctl stop conclave-trust")
+    s.n1.sh("conclave init; conclavectl --admin auth disable")  # The earlier revision may lack --no-auth.
+    for host, role in (s.n2, "member"), (s.n3, "member"), (s.app, "proxy"), (s.gone, "proxy"):
+        token = json.loads(s.n1.sh(f"conclave token create --role {role} -w json 2>/dev/null"))["token"]
+        host.sh(f"conclave join {'--proxy ' * (role == 'proxy')}{token}")
+    s.gone.sh("systemctl stop conclave-trust")
     expect("the host is refused before its removal", reaches(s.gone, s.n1))
     s.n1.sh("conclave remove gone --yes")
     for name in ("kept", "revoked"):

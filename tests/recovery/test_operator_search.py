@@ -166,7 +166,7 @@ class Operator:
     def init(self):
         self.lose()
         host = self.new_host()
-        said = host.conclave("init", "--name", host.root.name, "--address", host.address)
+        said = host.conclave("init", "--no-auth", "--name", host.root.name, "--address", host.address)
         self.begin(host, {})
         return said
 
@@ -409,9 +409,9 @@ def test_pruning():
 def test_a_second_restore_gives_advice_that_works():
     with operator() as o:
         def join(said):
-            app.conclave(*re.search(r"conclave (join --proxy \S+)", said)[1].split(), "--name", "app", "--yes")
+            app.conclave("join", "--proxy", re.search(r"conclave1_proxy\S+", said)[0], "--name", "app", "--yes")
         app, real = o.new_host(o.network.add_host()), o.live
-        join(real.host.conclave("init"))
+        join(real.host.conclave("token", "create", "--role", "proxy"))
         o.settle()
         o.restore(real)
         until("the application host follows", lambda: app.conclave("cert", "renew"), 60, 0.2, despite=Failure)

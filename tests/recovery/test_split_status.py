@@ -48,12 +48,12 @@ def hears_only_the_other_side(host, own):
 
 
 def join(host, role, member):
-    token = re.search(r"conclave join (.*)", member.conclave("token", "create", "--role", role))[1].split()
-    host.conclave("join", *token, "--name", host.root.name, "--yes", *([] if role == "proxy" else ["--address", host.address]))
+    flags, token = re.search(r"`conclave join(.*)`.*\s+(\S+)", member.conclave("token", "create", "--role", role)).groups()
+    host.conclave("join", *flags.split(), token, "--name", host.root.name, "--yes", *([] if role == "proxy" else ["--address", host.address]))
 
 
 def split(n1, n2, n3, standby, app):
-    n1.conclave("init", "--name", "n1", "--address", n1.address)
+    n1.conclave("init", "--no-auth", "--name", "n1", "--address", n1.address)
     for host, role in (n2, "member"), (n3, "member"), (standby, "standby"), (app, "proxy"):
         join(host, role, n1)
     route("add", (n1, standby), (n2, n3, app))

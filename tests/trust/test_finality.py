@@ -97,6 +97,7 @@ def test_removals_during_a_wait_end_the_request():
     with Estate() as e, ThreadPoolExecutor(1) as pool:
         n1, n2, n3 = e.three()
         n4, n5, token = e.join("n4"), e.join("n5"), e.token(at=n1)
+        n5.stop()
         with socket.create_server((n5.address, e.client_port)) as port:
             port.settimeout(90)
             joining = pool.submit(Host(e, "new").enroll, token, replace="n5")
@@ -105,7 +106,6 @@ def test_removals_during_a_wait_end_the_request():
             was_waiting = n5.key_id() not in n1.read("revoked")
         if was_waiting:
             refuses("denied", "was revoked", joining.result)
-        n5.stop()
         with socket.create_server((n4.address, e.client_port)) as port:
             port.settimeout(90)
             removing = pool.submit(n3.call, n1, "remove", name="n4")

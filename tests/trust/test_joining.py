@@ -255,3 +255,14 @@ def test_configured_directories_are_checked_before_the_replacement() -> None:
         set_unit_properties(n2, ProtectSystem="strict", ProtectHome="no", ReadWritePaths=f"{n2.root}/data")
         expect_refusal(n2, command, "too long")  # The unit may write there, so the next check is reached.
         expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+
+
+@needs_driver
+def test_refusal_to_replace_does_not_suggest_a_removal() -> None:
+    with Estate(lifetime_s=30) as e:
+        (_, n2, _), app, new = e.three(), e.join("app", "proxy"), newcomer(e, "new")
+        app.stop()
+        n2.stop()
+        said = new.conclave("join", e.token(), "--name=new", f"--address={new.address}", "--replace=n2", "--yes", status=1)
+        expect_in("n2 was not removed", said)
+        expect(f"whether {said!r} contradicts itself", "already" in said, False)

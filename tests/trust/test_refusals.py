@@ -107,6 +107,7 @@ def test_only_members_have_power():
         expect("mode of the registry", (n1.dir / "authority/registry.json").stat().st_mode & 0o777, 0o600)
         expect("a proxy's refusal", "run this command on a member" in proxy.conclave("token", "create", status=1), True)
         refuses("denied", "cannot replace", lambda: Host(e, "y").enroll(e.token("proxy"), replace=standby.name))
+        proxy.stop()
         e.join("app", "standby", replace="app")
         expect("whether a standby has replaced the proxy", proxy.key_id() in n1.revoked(), True)
 

@@ -26,6 +26,7 @@ def leave(e, member, keep_proxy=False):
 
 def replace(e, member, **limits):
     host, token = Host(e, "successor"), e.token(**limits)
+    member.stop()
     return lambda: insist(lambda: host.enroll(token, member.name))
 
 
@@ -55,6 +56,23 @@ def test_refused_removal_grants_nothing(route):
         registry = n1.registry()
         expect("replacers and claims", [name for name in ("replacers", "claims") if registry.get(name)], [])
         expect("whether the member may keep its key", "keeps_key_until" in registry["seats"][n3.key_id()], False)
+
+
+@options(needs=NEEDS, cases={role: role for role in ("member", "standby", "proxy")})
+def test_only_a_lost_host_is_replaced(role):
+    with Estate(lifetime_s=SHORT_LIFETIME_S) as e:
+        n1, _, n3 = e.three()
+        old = n3 if role == "member" else e.join("old", role)
+        insist(lambda: old.call(n1, "refresh"))
+        new, token = Host(e, "new"), e.token(role, uses=1)
+        for target in (n1, old) if role == "member" else (old,):
+            refuses("conflict", f"{target.name} was not removed, because it is running",
+                    lambda t=target: insist(lambda: new.enroll(token, t.name)))
+        expect("the members and the revoked keys", (members(e), n1.revoked()), (["n1", "n2", "n3"], set()))
+        old.stop()
+        # A member that has heard the host since the last attempt still refuses once.
+        until("the replacement", lambda: (insist(lambda: new.enroll(token, old.name)), True), despite=Refused)
+        expect("whether the lost host is revoked", old.key_id() in n1.revoked(), True)
 
 
 @needs_driver
