@@ -112,12 +112,18 @@ static void check_open_proxy(struct checkup *d)
     url_list_split(
         bytes_str(admin_setting(s, s->has_local_proxy ? "cluster-proxy" : "listen-client-urls")),
         &urls);
-    FOR_EACH(url, urls.items, urls.count)
-        if (tcp_url_is_reachable(*url) &&
-            !(verifies && strncmp(*url, "https:", strlen("https:")) == 0))
+    FOR_EACH(url, urls.items, urls.count) {
+        if (verifies && strncmp(*url, "https:", strlen("https:")) == 0)
+            continue;
+        if (tcp_url_is_reachable(*url))
             checkup_add(d, GRADE_WARNING, 0,
                         "anybody who reaches this host's proxy at %s can read and change the data",
                         *url);
+        else if (s->is_managed)
+            checkup_add(d, GRADE_WARNING, 0,
+                        "logins are off, so every user of this host can read and change the data")
+                ->advice = "Give the applications their users, and enable logins (docs/access.md).";
+    }
 }
 
 static bool has_less_free(const char *dir, uint64_t bytes)
@@ -282,7 +288,8 @@ static const struct check checks_of_host[] = {
      * metrics do not show a blocked peer port, because its member still takes part over the
      * connections that it opens itself. */
     {"members", .run_each = check_peer_port},
-    /* Warns if other hosts can use this host's proxy with neither a certificate nor a login. */
+    /* Warns if other hosts can use this host's proxy with neither a certificate nor a login, and
+     * if logins are off in a managed cluster, whose proxies serve every local user. */
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
     /* Warns if the configuration file is invalid. The other checks then use the settings with which
      * the member has started. */
