@@ -8,7 +8,7 @@ from tests.lib import TOP, expect
 # The sections of docs/operations.md that hosts/addresses and hosts/offsite run. hosts/managed runs all others.
 ADDRESS_SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
 OFFSITE_SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
-JOIN_LINE = re.compile(r"^\s*conclave join (?:--(proxy|standby) )?(\S{40,})$", re.M)
+TOKEN_LINE = re.compile(r"^ +(conclave1_([a-z]+)_\S+)$", re.M)
 
 
 class Runbook:
@@ -19,31 +19,36 @@ class Runbook:
                        for title, text in zip(parts[1::2], parts[2::2], strict=True)}
         self.all = [(title, i) for title, blocks in self.blocks.items() for i in range(len(blocks))]
         self.followed = []  # in the order of their first runs
-        self.tokens = {}  # by role: the last one that a block has printed
+        self.tokens = {}  # by role: the unused ones of the last block that has printed any
         self.values = {}  # of other words in capitals
 
     def fill_in(self, block):
         """Pastes a token as an operator would."""
         def token(line):
-            role = next((role for role in ("proxy", "standby") if f"--{role}" in line[1]), "member")
+            role = next((role for role in ("proxy", "standby") if f"--{role}" in line[0]), "member")
             expect(f"no block has printed a {role} token", role in self.tokens)
-            return line[1] + self.tokens[role]
+            left = self.tokens[role]
+            text = left.pop(0) if len(left) > 1 else left[0]
+            return line[0].replace("TOKEN", text) if "TOKEN" in line[0] else f"CONCLAVE_JOIN_TOKEN={text} {line[0]}"
         for word, value in self.values.items():
             block = block.replace(word, value)
-        return re.sub(r"^(conclave join .*)\bTOKEN$", token, block, flags=re.M)
+        return re.sub(r"^conclave join\b.*", token, block, flags=re.M)
 
     def follow(self, title, step=None, only=None, instead=None):
         """Runs a section, or one block of it. `only` narrows the hosts, and `instead` replaces them. A block runs on
         its hosts at the same time."""
         output = ""
         for i in range(len(self.blocks[title])) if step is None else [step]:
-            block = self.fill_in(self.blocks[title][i])
+            block = self.blocks[title][i]
             where = re.match(r"# on (.*)", block)
             expect(f"a block of {title!r} names no host", where)
             hosts = instead or [self.hosts[name] for name in
                                 (self.hosts if where[1] == "every host" else where[1].split(", "))]
-            output += "".join(at_once([h for h in hosts if only is None or h in only], lambda h, b=block: h.sh(b)))
-            self.tokens.update({role or "member": token for role, token in JOIN_LINE.findall(output)})
+            scripts = {host: self.fill_in(block) for host in hosts if only is None or host in only}
+            said = "".join(at_once(list(scripts), lambda host, scripts=scripts: host.sh(scripts[host])))
+            printed = TOKEN_LINE.findall(said)
+            self.tokens |= {role: [token for token, own in printed if own == role] for _, role in printed}
+            output += said
             if (title, i) not in self.followed:
                 self.followed.append((title, i))
         return output

@@ -69,7 +69,7 @@ def cluster_forms(s):
 
 
 def login_is_required(s):
-    s.book.follow("Require a login")
+    s.book.follow("Add a user")
     expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
     password = s.n1.sh("cat shop.password").strip()
     s.shop = f"--user shop:{password}"

@@ -41,7 +41,7 @@ def cluster_forms_with_a_login(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, Host.install)
     s.book.follow("Form a cluster")
-    s.book.follow("Require a login")
+    s.book.follow("Add a user")
     s.shop = f"conclavectl {PATIENT} --user shop:{s.n1.sh('cat shop.password').strip()}"
     s.n1.sh("conclave cert issue shop; conclave cert issue thief; conclave backup | grep 'are off'")
     s.n1.sh("pgrep -f conclave-archiv[e]", status=1)
