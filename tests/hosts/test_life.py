@@ -243,7 +243,8 @@ def setting_changes(s):
 
 
 def login_is_required(s):
-    s.operations.follow("Require a login")
+    s.operations.follow("Add a user")
+    s.n1.sh("conclavectl user add root:secret; conclavectl user grant-role root root; conclavectl auth enable")
     expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
 
 

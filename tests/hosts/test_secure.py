@@ -50,8 +50,8 @@ def first_member_begins(s):
     s.n1.sh(f"cmp saved {CONFIG}.~1~")
     expect_in("`conclave secure` is not finished", s.n1.sh("conclave doctor --sample=0", status=None))
     started = s.n1.show("InvocationID")
-    expect("a line for each role",
-           len(re.findall(r"^    conclave secure conclave1_\S+$", s.n1.sh("conclave secure"), re.M)) == 3)
+    expect("the tokens", re.findall(r"^    conclave1_([a-z]+)_\S+$", s.n1.sh("conclave secure"), re.M),
+           ["member", "member", "standby", "proxy"])
     expect("the repeated command has restarted the member", s.n1.show("InvocationID") == started)
     refuses(s.n2, "", "n1 has begun")
     refuses(s.n2, s.tokens["proxy_token"], "the token is for a proxy")
@@ -60,8 +60,9 @@ def first_member_begins(s):
 
 def other_hosts_follow(s):
     roles = {s.n2: "member", s.n3: "member", s.spare: "standby", s.app: "proxy"}
-    for host, result in zip(roles, at_once(list(roles), lambda h: secure(h, s.tokens[roles[h] + "_token"])), strict=True):
-        expect(str(result), result == {"name": host.name, "role": roles[host], "state": "securing"})
+    tokens = dict(zip(roles, [*s.tokens["member_tokens"], s.tokens["standby_token"], s.tokens["proxy_token"]], strict=True))
+    for host, result in zip(roles, at_once(list(roles), lambda h: secure(h, tokens[h])), strict=True):
+        expect(str(result), result == {"name": host.name, "role": roles[host], "state": "securing", "changed": True})
     s.late.wait(f"conclavectl {ROOT} put a 2")
 
 

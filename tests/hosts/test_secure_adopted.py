@@ -157,7 +157,7 @@ def members_get_certificates(s):
     s.tokens = secure(s.n1)
     expect_in("is being secured", s.n1.sh("conclave adopt --undo --yes", status=1))
     refuses(s.n1, "--finish --yes", "the member n3 does not run with a certificate")
-    at_once(s.members[1:], lambda host: secure(host, s.tokens["member_token"]))
+    at_once(s.members[1:], lambda host: secure(host, s.tokens["member_tokens"].pop()))
     s.n1.sh("conclave cert issue root")
     s.issued = s.n1.root / "root/root"
     s.n3.sh("systemctl start conclave-proxy; if systemctl is-active conclave-proxy; then false; fi")

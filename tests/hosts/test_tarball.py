@@ -112,7 +112,7 @@ def tarball_and_packages_exclude_each_other(s):
 
 def cluster_forms(s):
     s.n1.sh(f"chmod 775 /opt; old/install; systemctl is-enabled conclave; test $(stat -c %a {TRUST}) = 755")
-    s.app.sh(f"conclave join --proxy {result(s.n1, 'init')['proxy_token']}")
+    s.app.sh(f"conclave join --proxy {result(s.n1, 'init --no-auth')['proxy_token']}")
     s.app.wait("conclavectl put greeting hello")
     expect_running(s.n1, "old", "conclave", "conclave-proxy", "conclave-trust")
 
