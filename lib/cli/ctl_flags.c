@@ -255,7 +255,8 @@ static char *unknown_command(const struct ctl_command *root, const char *word)
         const char *name;
         size_t len = ctl_command_name(root->children[i], &name);
 
-        if (root->children[i]->hidden)
+        /* One letter is close to every short name, and would add ours to etcdctl's suggestions. */
+        if (root->children[i]->hidden || (root->children[i]->needs_whole_name && strlen(word) < 2))
             continue;
         if (edit_distance(word, strlen(word), name, len) > 2 &&
             strncasecmp(name, word, strlen(word)) != 0)
