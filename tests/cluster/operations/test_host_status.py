@@ -207,6 +207,32 @@ def test_invalid_file_hides_no_cluster(target):
     return "the members are shown, and the file is named"
 
 
+def test_status_blames_no_port_for_its_own_delay(target):
+    """The thread that is to ask n2 never gets that far, as on an overloaded host."""
+    with site(target, 2).start() as cluster:
+        n1, n2 = cluster.members
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", cluster.dir + "/late.so", "-xc", "-", "-ldl"], check=True, text=True, input="""
+            #define _GNU_SOURCE
+            #include <dlfcn.h>
+            #include <stdlib.h>
+            #include <string.h>
+            #include <unistd.h>
+            int getaddrinfo(const char *host, const void *service, const void *hints, void *ret) {
+                while (host != NULL && strcmp(host, getenv("LATE_IP")) == 0 && gettid() != getpid())
+                    pause();
+                return ((typeof(getaddrinfo) *)dlsym(RTLD_NEXT, "getaddrinfo"))(host, service, hints, ret);
+            }""")
+        late = ["env", f"LD_PRELOAD={cluster.dir}/late.so", f"LATE_IP={n2.ip}",
+                f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0:detect_leaks=0"]
+
+        def shown():
+            code, status = report([*late, *n1.command("status", "--timeout=2s")])
+            return code, sorted(m["state"] for m in status["members"])
+
+        until("n2 counts by n1's word alone", lambda: shown() == (0, ["connected", "up"]), 60)
+    return "the verdict is healthy"
+
+
 @options(namespaces=True)
 def test_status_without_permission(target):
     """A nested user namespace takes root's privileges away."""
