@@ -168,6 +168,9 @@ static void check_redundancy(struct checkup *d)
     else if (s->voters_available == s->voters)
         f->advice =
             host_or_pod("Add members until there are three.", "Set the Helm value replicas to 3.");
+    else if (fact_at(s->replicated, M_ALARMS, "type=\"CORRUPT\"") != 0) /* or unknown */
+        f->advice =
+            "Bring the missing members back. Under a CORRUPT alarm, replace none yet: a missing one may have the right data.";
 }
 
 /* A learner is a step on the way to a voter. The member list does not say since when it is one. */
@@ -333,10 +336,9 @@ const struct check checks_of_cluster[] = {
      * voter. A single member that listens for peers only on the loopback interface is exempt. */
     {"redundancy", .run = check_redundancy,
      .advice =
-         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " ADVICE_KEEP_DATA,
+         "Bring the missing members back, or replace them (docs/operations.md). " ADVICE_KEEP_DATA,
      .pod_advice =
-         "Bring the missing members back, or replace one with " POD_REPLACE
-         ". Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " POD_KEEP_DATA},
+         "Bring the missing members back, or replace one with " POD_REPLACE ". " POD_KEEP_DATA},
     /* Warns if a member is a learner, because a learner does not vote. The warning is normal while
      * a host is joining. */
     {"learners", check_learner, count_learners,
