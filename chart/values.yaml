@@ -73,9 +73,9 @@ backup:
   location: ""
   # A Secret with the bucket's variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
   existingSecret: ""
-  # Public keys of age or SSH.
+  # Public keys of age or SSH. Backups need either these or noEncryption.
   encryptTo: []
-  # Stop encrypting in a location that has encrypted backups.
+  # Store all keys and password hashes in the location as they are.
   noEncryption: false
   keep: 7
   interval: 24h

@@ -122,6 +122,8 @@ spec:
     {{- end }}
     {{- if .noEncryption }}
     - --no-encryption
+    {{- else if not .encryptTo }}
+      {{- fail "Backups need a key: set backup.encryptTo, as docs/kubernetes.md#backups shows. To store them unencrypted, as a release without a key has done so far, add --set backup.noEncryption=true." }}
     {{- end }}
     - --keep={{ int .keep }}
     - --interval={{ .interval }}

@@ -1,7 +1,7 @@
 {{- /*
 The Secrets that the values do not name. An existing one is rendered as it is, and all of them outlive the release, as
 the volumes do. Peers and clients have different CAs, so that no client's certificate is a peer's. The CAs' keys are in
-Secrets that no pod mounts.
+Secrets that no pod mounts. The clients' CA certificate is also in a ConfigMap, so that applications need no Secret for it.
 */}}
 {{- /* Its refusals come first, because the advice below is wrong for an upgrade that has only lost its values. */}}
 {{- $_ := include "conclave.record" . }}
@@ -56,6 +56,16 @@ Secrets that no pod mounts.
   {{- $_ := set $secrets (printf "%s-ca" $kind) (dict "type" "kubernetes.io/tls" "data" $ca) }}
   {{- $_ := set $secrets (printf "%s-tls" $kind) (dict "type" "kubernetes.io/tls" "data" $own) }}
 {{- end }}
+{{- end }}
+
+{{- with get $secrets "client-tls" }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "conclave.metadata" (dict "root" $ "suffix" "ca") | nindent 2 }}
+data:
+  ca.crt: {{ get .data "ca.crt" | b64dec | quote }}
 {{- end }}
 
 {{- range $suffix, $secret := $secrets }}

@@ -89,6 +89,7 @@ def test_renewal_keeps_the_cas():
         expect("what has changed", [(name, key) for name in sorted(before) for key in sorted(before[name]) if before[name][key] != after[name][key]],
                [(f"{NAME}-{kind}-tls", key) for kind in ("client", "peer") for key in ("tls.crt", "tls.key")])
         expect("the pod template", renewed.template(), first.template())
+        expect("the published CA", renewed["ConfigMap", f"{NAME}-ca"]["data"], {"ca.crt": after[f"{NAME}-client-tls"]["ca.crt"].decode()})
         expect("the two CAs differ", after[f"{NAME}-peer-tls"]["ca.crt"] != after[f"{NAME}-client-tls"]["ca.crt"])
         certificate = x509.load_pem_x509_certificate(after[f"{NAME}-client-tls"]["tls.crt"])
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value.get_values_for_type(x509.DNSName)
@@ -120,7 +121,7 @@ def test_installation_respects_kept_volumes():
 
 @options(needs=NEEDS)
 def test_restore_changes_only_until_the_cluster_serves():
-    with Release(OWN_CERTIFICATES | {"backup": {"enabled": True, "location": "s3://bucket/prod"}}) as release:
+    with Release(OWN_CERTIFICATES | {"backup": {"enabled": True, "location": "s3://bucket/prod", "noEncryption": True}}) as release:
         location = "restore.location=s3://bucket/prod"
         wrong, right = release.apply(location, "restore.to=7"), release.apply(location)
         expect("the bootstrap after a correction", bootstrap_of(right), bootstrap_of(wrong))
@@ -168,9 +169,9 @@ def test_dropped_restore_creates_no_empty_cluster():
 @options(needs=NEEDS)
 def test_backups_do_not_end_by_omission():
     with Release(OWN_CERTIFICATES) as release:
-        release.apply(backup={"enabled": True, "location": "s3://bucket/old"})
+        release.apply(backup={"enabled": True, "location": "s3://bucket/old", "noEncryption": True})
         expect_refusal(release.attempt("backup.location=s3://bucket/prod"), "--reuse-values", "keep backup.location=s3://bucket/old")
-        release.apply(backup={"enabled": True, "location": "s3://bucket/prod"})
+        release.apply(backup={"enabled": True, "location": "s3://bucket/prod", "noEncryption": True})
         expect_refusal(release.attempt(replicas=5), "would end the backups")
         expect("the containers", list(release.apply(backup={"location": "s3://bucket/prod"}).containers()), ["member"])
         expect("the status without the location afterwards", release.attempt().returncode, 0)

@@ -28,6 +28,7 @@ REFUSED = {
     "tls.client.enabled=false,tls.client.requireCertificates=true": "needs tls.client.enabled",
     "tls.client.existingSecret=peer": "must be different",
     "backup.enabled=true": "needs backup.location",
+    "backup.enabled=true,backup.location=/mnt": "add --set backup.noEncryption=true",
     "backup.enabled=true,backup.location=/mnt,backup.encryptTo={age1a},backup.noEncryption=true": "contradict",
     "restore.to=7": "need restore.location", "restore.location=": "restore.location is empty",
     "restore.location=null": "restore.location is empty", "restore.location=true": "location",
