@@ -1,6 +1,7 @@
 """Extracts the command blocks of a page in docs/ and runs them on the hosts that they name."""
 
 import re
+import shlex
 
 from tests.hosts.machines import at_once
 from tests.lib import TOP, expect
@@ -9,6 +10,14 @@ from tests.lib import TOP, expect
 ADDRESS_SECTIONS = ("Change an address", "Change all addresses", "Reset a cloned machine")
 OFFSITE_SECTIONS = ("Keep backups off the hosts", "Undo a deletion", "Restore after losing all members")
 TOKEN_LINE = re.compile(r"^ +(conclave1_([a-z]+)_\S+)$", re.M)
+# The commands that may ask before they discard something
+ASKS = re.compile(r"^(?!.*--yes)(CONCLAVE_JOIN_TOKEN=\S+ )?"
+                  r"(conclave (restore|rescue|join|leave|remove|renumber|reset(?!-)|ca rotate --finish)\b|conclavectl .*\brevert ).*", re.M)
+
+
+def at_a_terminal(block):
+    """Agrees to each command's first question. A restore's second one, whether to resume the backups, gets a no."""
+    return ASKS.sub(lambda line: f"printf 'y\\nn\\n' | script -qec {shlex.quote(line[0])} /dev/null", block)
 
 
 class Runbook:
@@ -44,8 +53,8 @@ class Runbook:
             expect(f"a block of {title!r} names no host", where)
             hosts = instead or [self.hosts[name] for name in
                                 (self.hosts if where[1] == "every host" else where[1].split(", "))]
-            scripts = {host: self.fill_in(block) for host in hosts if only is None or host in only}
-            said = "".join(at_once(list(scripts), lambda host, scripts=scripts: host.sh(scripts[host])))
+            scripts = {host: at_a_terminal(self.fill_in(block)) for host in hosts if only is None or host in only}
+            said = "".join(at_once(list(scripts), lambda host, scripts=scripts: host.sh(scripts[host]))).replace("\r", "")
             printed = TOKEN_LINE.findall(said)
             self.tokens |= {role: [token for token, own in printed if own == role] for _, role in printed}
             output += said

@@ -236,6 +236,7 @@ def member_is_replaced(s):
 def backup_is_restored(s):
     s.load.verify()
     with s.load.outage(lasting=s.backed_up):
+        s.book.values["BACKUP"] = "/root/backup.db --allow-older-users"  # The root password has been reset since.
         s.book.follow("Restore")
         s.wait_until_whole()
     expect_in("yes", s.app.sh(f"conclavectl {PATIENT} {s.shop} get /shop/open"))
