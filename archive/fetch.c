@@ -30,6 +30,7 @@ struct fetch {
     struct replay replay;
     struct lease_replay leases;
     struct lease_guesses guesses;
+    struct manifest last; /* Its auth fields are the newest of the timeline. */
 };
 
 static enum status suggest_naming(const struct fetch *f, const struct timeline *t, const char *name,
@@ -291,7 +292,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
 }
 
 /* A restore undoes later changes of users, so it can give back access that was revoked. */
-static void warn_of_later_users(const struct fetch *f)
+static void warn_of_later_users(struct fetch *f)
 {
     const struct timeline *t = f->plan.timeline;
     const struct backup *newest = timeline_newest_backup(t);
@@ -307,11 +308,11 @@ static void warn_of_later_users(const struct fetch *f)
         last.auth_enabled = t->head.auth_enabled;
         last.auth_revision = t->head.auth_revision;
     }
+    f->last = last;
     if (last.auth_enabled && !f->manifest.auth_enabled)
-        fputs(
-            "Warning: authentication was enabled after that backup. If you restore a cluster from it, "
-            "check the users and enable it again before clients connect.\n",
-            stderr);
+        fputs("Warning: authentication was enabled after that backup. "
+              "`conclave restore` keeps it on, but this file has it off.\n",
+              stderr);
     else if (last.auth_revision > f->manifest.auth_revision)
         fputs(
             "Warning: users, passwords or roles were changed after that backup. If you restore a cluster from it, "
@@ -343,7 +344,7 @@ static bool has_lost_ca(const struct fetch *f, const struct timeline *t)
            t->authority_count == 0 && name_is_encrypted(timeline_newest_backup(t)->name);
 }
 
-static void explain_metadata(const struct fetch *f)
+static void explain_metadata(struct fetch *f)
 {
     fprintf(stderr,
             "Users, roles and v2 keys are those of the backup of revision %" PRId64 ", from %s.\n",
@@ -390,7 +391,7 @@ static void list_others(const struct reader *r, const struct timeline *chosen)
                 c->count, (int)choices.len, (const char *)choices.data);
 }
 
-static void explain(const struct fetch *f)
+static void explain(struct fetch *f)
 {
     const struct plan *p = &f->plan;
 
@@ -428,7 +429,17 @@ static void explain(const struct fetch *f)
 static void print_context(const struct fetch *f, const struct timeline *t)
 {
     const struct catalog *c = &f->reader.catalog;
+    int64_t top = 0;
 
+    for (size_t i = 0; i < c->count; i++)
+        top = MAX(top, MAX(c->timelines[i].head.revision, extent_of(&c->timelines[i]).last));
+    printf(",\"top_revision\":%" PRId64, top);
+    if (f->last.auth_enabled)
+        fputs(",\"auth_enabled\":true", stdout);
+    if (f->last.auth_revision > f->manifest.auth_revision && f->manifest.auth_revision > 1)
+        fputs(",\"users_changed\":true", stdout);
+    if (f->args->to == NULL && lineage_has_accident(&f->reader, f->args->timeline, t))
+        fputs(",\"follows_accident\":true", stdout);
     if (t->ca != 0 && (f->args->authority_output != NULL ? scratch_size(&f->authority) > 0
                                                          : current_authority_of(t) != NULL))
         printf(",\"ca\":\"%" PRIx64 "\"", t->ca);

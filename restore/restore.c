@@ -291,7 +291,7 @@ static char *describe(const struct restore *r)
     const char *forced =
         r->cluster.count > 1
             ? "\nLogins stay on, although the backup has them off. Restore the other members with --enable-auth"
-            : "\nLogins stay on, although the backup has them off. Root on this host can add users with conclavectl --admin";
+            : "\nLogins stay on, although the backup has them off";
     const struct kv_import_result *i = &r->built.imported;
     CLEANUP(freep) char *v2 =
         i->v2_count > 0 ? xasprintf(", %" PRIu64 " keys of API 2", i->v2_count) : xstrdup("");

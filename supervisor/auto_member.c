@@ -12,6 +12,7 @@
 #include "lib/settings/settings.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/process/process_one.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/discovery.h"
@@ -37,10 +38,22 @@ static void log_line(void *user, const char *line)
               "bootstrap-snapshot: %s", line);
 }
 
+/* What the fetch of the file has learned from its location (admin/pod/origin.h); free(). */
+static char *read_known_revision(const struct settings *s)
+{
+    CLEANUP(freep) char *path = xasprintf("%s.revision", settings_text(s, "bootstrap-snapshot"));
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    return small_file_read(path, &text) < 0
+               ? xstrdup("0")
+               : xasprintf("%.*s", (int)text.len, (const char *)text.data);
+}
+
 static int build(const struct settings *s, const char *stage, const char *ids,
                  const char *libexec_dir)
 {
     CLEANUP(freep) char *program = xasprintf("%s/conclave-restore", libexec_dir);
+    CLEANUP(freep) char *known = read_known_revision(s);
     const char *const argv[] = {program,
                                 "--data-dir",
                                 stage,
@@ -52,6 +65,8 @@ static int build(const struct settings *s, const char *stage, const char *ids,
                                 settings_text(s, "initial-advertise-peer-urls"),
                                 "--member-ids",
                                 ids,
+                                "--recover-above",
+                                known,
                                 "--",
                                 settings_text(s, "bootstrap-snapshot"),
                                 NULL};

@@ -58,6 +58,8 @@ void rescue_begin(struct settings *s)
         return;
     if (r == 0)
         r = arm(member_dir, &request);
+    if (r > 0 && (r = rescue_mark_write(settings_text(s, "data-dir"))) == 0)
+        r = 1;
     is_forced = r > 0;
     if (is_forced) {
         log_warn("a rescue was requested, so this start has " FORCE);

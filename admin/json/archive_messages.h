@@ -26,10 +26,13 @@ struct archive_listing {
 /* `fetch` */
 struct archive_fetch {
     const char *timeline, *cluster_id, *ca;
-    int64_t revision, time_ms;  /* of the fetched state */
-    int64_t to_ms, lease_index; /* With `revision`, they name that state for another fetch. */
-    int64_t end_ms;             /* of the timeline */
-    bool has_ca_copy;           /* The stored CA was written to a file. */
+    int64_t revision, time_ms;      /* of the fetched state */
+    int64_t to_ms, lease_index;     /* With `revision`, they name that state for another fetch. */
+    int64_t end_ms;                 /* of the timeline */
+    int64_t top_revision;           /* of the whole location */
+    bool has_auth, has_later_users; /* at the end of the timeline */
+    bool follows_accident; /* An earlier timeline was wiped or rolled back, and none was chosen. */
+    bool has_ca_copy;      /* The stored CA was written to a file. */
     bool is_ca_lost;
     const char *location;        /* With a CA: the given one, without the name of a backup. */
     struct texts own_recipients; /* Those in the CA's settings that match the identity. */

@@ -1,6 +1,7 @@
 /* See origin.h. */
 #include "admin/pod/origin.h"
 
+#include <inttypes.h>
 #include <sys/stat.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
@@ -39,6 +40,14 @@ int origin_write(const struct admin_settings *s, const char *location, const cha
     CLEANUP(freep) char *path = path_of(s), *text = json_dumps(note, JSON_COMPACT);
 
     return text != NULL ? admin_write_file(path, bytes_str(text), 0640) : 0;
+}
+
+int origin_write_revision(const struct admin_settings *s, int64_t revision)
+{
+    CLEANUP(freep) char *path = xasprintf("%s.revision", admin_setting(s, "bootstrap-snapshot"));
+    CLEANUP(freep) char *text = xasprintf("%" PRId64, revision);
+
+    return admin_write_file(path, bytes_str(text), 0640);
 }
 
 void origin_remove(const struct admin_settings *s)

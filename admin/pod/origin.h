@@ -10,6 +10,8 @@
 
 /* Reports a failure. */
 int origin_write(const struct admin_settings *s, const char *location, const char *cluster_id);
+/* A second note, with the highest revision that the location knows, above which the cluster continues. */
+int origin_write_revision(const struct admin_settings *s, int64_t revision);
 void origin_remove(const struct admin_settings *s);
 /* For off-host settings whose location has another cluster's backups. Returns 1 if it has set
  * `continues`, 0 if there is no note for them, or -1 after reporting why the note does not apply. */

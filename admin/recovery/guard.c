@@ -268,6 +268,13 @@ static int advise(struct guard *g, bool is_forced, const char *names)
         names);
 }
 
+/* A member that was added and has never published its name cannot have served. */
+static bool may_vote(const struct survey_member *m)
+{
+    return m->state != STATE_EMPTY && !m->listed->is_learner &&
+           (m->id == 0 || *m->listed->name != '\0');
+}
+
 int guard_check(struct guard *g, const char *expel, bool is_forced)
 {
     struct survey *s = &g->host.cluster;
@@ -282,6 +289,8 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     FOR_EACH(m, s->members, s->member_count) {
         const char *sign = guard_is_self(g, m) ? NULL : guard_sign_of_life(g, m);
 
+        if (sign == NULL && g->command == GUARD_RESCUE && !guard_is_self(g, m) && may_vote(m))
+            sign = "it does not respond, but may be running behind a firewall";
         if (!guard_is_self(g, m))
             texts_add(&s->pool, &others, m->name);
         if (sign != NULL)

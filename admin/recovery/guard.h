@@ -1,6 +1,7 @@
 /*
  * The guard of the commands that expel all other members. Any sign of life from one of them, on any
- * port, stops the command unless --expel names that member, and so does a failure to ask it. Neither
+ * port, stops the command unless --expel names that member, and so does a failure to ask it. For a
+ * rescue, so does the silence of a voter, which only the operator can tell from a firewall. Neither
  * --yes nor --force overrides that.
  */
 #ifndef CONCLAVE_ADMIN_RECOVERY_GUARD_H
@@ -14,7 +15,7 @@ struct managed;
 #define GUARD_FLAG                                                                                 \
     {                                                                                              \
         .name = "expel", .type = CTL_FLAG_STRING, .initial = "",                                   \
-        .usage = "continue although these members, separated by commas, show a sign of life"       \
+        .usage = "continue although these members, separated by commas, may be running"            \
     }
 
 enum guard_command { GUARD_RESCUE, GUARD_RESTORE, GUARD_RESTORE_UNMANAGED };

@@ -17,6 +17,7 @@
 #include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "lib/datadir/rescue_request.h"
 #include "lib/util/clock.h"
 #include "lib/trust/presence.h"
 #include "lib/util/process/pod.h"
@@ -271,6 +272,7 @@ static int force(const struct managed *m, const struct ctl_args *args, const cha
         NULL};
     bool is_set = is_forced(m);
     bool is_stopped = !admin_unit_is_running(UNIT_MEMBER);
+    int e;
 
     /* With the setting in place, a start could be the forced one, which nobody has confirmed. */
     if (is_stopped && !is_set) {
@@ -284,6 +286,10 @@ static int force(const struct managed *m, const struct ctl_args *args, const cha
         return disarm();
     if (revocations_save(m, expelled) < 0)
         return disarm();
+    if ((e = rescue_mark_write(m->data_dir)) < 0) {
+        admin_fail_path(m->data_dir, -e);
+        return disarm();
+    }
     admin_progress("Restarting the member as a cluster of its own.");
     /* A setting that has acted before is armed again by a start without it. */
     if (is_set && restart(m, false) < 0)
@@ -361,8 +367,11 @@ static int run(const struct ctl_args *args)
                         grows ? "again" : "as the only member. Add members again soon",
                         advise_on_others(&m));
     if (m.settings.is_managed) {
+        if (managed_invite(&m, TAKE(result), summary) < 0)
+            return -1;
+        fflush(stdout);
         removal_ask_and_warn(m.trust_dir);
-        return managed_invite(&m, TAKE(result), summary);
+        return 0;
     }
     return admin_result(json_pack("{ss}", "name", admin_setting(&m.settings, "name")), "%s",
                         summary);
@@ -385,9 +394,8 @@ const struct admin_command admin_rescue = {
         {.use = "rescue",
          .summary = "Continue with this member alone after the majority is permanently lost",
          .description =
-             "Refuses while the cluster has a quorum, and while another member shows a sign of life that\n"
-             "--expel does not name. Before it asks for confirmation, it shows which surviving member has\n"
-             "the newest data.",
+             "Refuses while the cluster has a quorum, and unless --expel names every other member that may\n"
+             "have data. Before it asks for confirmation, it shows which surviving member has the newest data.",
          .flags = flags},
     .run = run,
     .changes_host = true,

@@ -133,7 +133,7 @@ static int replace_data(const struct managed *m, const struct restore_source *so
                                           .cluster = cluster,
                                           .token = token,
                                           .bump_revision = revisions,
-                                          .expects_offsite = source->expects_offsite};
+                                          .source = source};
     CLEANUP(restore_data_close) struct restore_data data;
 
     if (restore_data_open(&data, source->path, source->name) < 0)
@@ -224,9 +224,9 @@ static int run(const struct ctl_args *args)
     source.wants_authority =
         !ctl_args_bool(args, "new-ca") &&
         !(m.is_enrolled && trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE));
-    if (restore_source_open(&source) < 0 || choose_ca(&m, &source, args) < 0 ||
-        verify(&source, &revision) < 0 || check_others_stopped(&m, source.authority, args) < 0 ||
-        confirm(&m, &source, yes) < 0 ||
+    if (restore_source_open(&source) < 0 || restore_source_check(&source) < 0 ||
+        choose_ca(&m, &source, args) < 0 || verify(&source, &revision) < 0 ||
+        check_others_stopped(&m, source.authority, args) < 0 || confirm(&m, &source, yes) < 0 ||
         (!yes && check_others_stopped(&m, source.authority, args) < 0))
         return -1;
     result = json_pack("{sI sb sb so*}", "revision", (json_int_t)(revision + bump), "ca_restored",
@@ -240,14 +240,17 @@ static int run(const struct ctl_args *args)
         managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
         managed_back_up(&m) < 0)
         return -1;
-    removal_ask_and_warn(m.trust_dir);
     advice = advise(&m, &source);
     summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);
     if (managed_invite(&m, TAKE(result), summary) < 0)
         return -1;
+    fflush(stdout);
+    removal_ask_and_warn(m.trust_dir);
     /* The first warning has scrolled away by now. */
-    if (source.has_other_ca && fflush(stdout) == 0)
+    if (source.has_other_ca)
         restore_ca_warn_unrelated(source.fetched.timeline);
+    if (source.authority != NULL && !yes)
+        restore_ca_offer_resumption(&source);
     return 0;
 }
 
@@ -260,8 +263,7 @@ static const struct ctl_flag flags[] = {
     {.name = "allow-older-users",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage =
-         "restore even if users or roles had changed by that revision or time, and its backup lacks the changes"},
+     .usage = "restore even if users, passwords or roles were changed after the backup"},
     {.name = "guess-leases",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
@@ -280,7 +282,7 @@ static const struct ctl_flag flags[] = {
     {.name = "bump-revision",
      .type = CTL_FLAG_INT,
      .initial = "0",
-     .usage = "raise the revision by this much and compact, for clients such as Kubernetes"},
+     .usage = "raise the revision by at least this much; it rises in any case"},
     GUARD_FLAG,
     INIT_FLAGS,
     ADMIN_FLAG_TIMEOUT("10m"),

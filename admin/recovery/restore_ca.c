@@ -2,11 +2,14 @@
 #include "admin/recovery/restore_ca.h"
 
 #include <ctype.h>
+#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/address.h"
 #include "admin/host/scratch.h"
+#include "admin/host/system.h"
 #include "admin/offsite/succession.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_source.h"
@@ -147,19 +150,20 @@ static void put_key_warning(struct buf *b, const struct offsite_settings *s,
             "\n\nWARNING: the settings in the location name no encryption key. Add --encrypt-to to the command below.");
 }
 
+static bool needs_variables(const struct restore_source *source)
+{
+    return *source->fetched.location != '/' &&
+           (*source->credentials_file == '\0' || starts_with(source->credentials_file, "/dev/"));
+}
+
+/* The flags of the `conclave backup` that resumes the backups. */
 static void put_resumption(struct buf *b, const struct offsite_settings *s,
                            const struct restore_source *source)
 {
-    const char *location = source->fetched.location, *credentials_file = source->credentials_file;
-    bool is_bucket = *location != '/';
-    bool has_file = *credentials_file != '\0' && !starts_with(credentials_file, "/dev/");
-    CLEANUP(freep) char *files = is_bucket && has_file ? xstrdup(credentials_file) : NULL;
+    const char *location = source->fetched.location;
+    CLEANUP(freep) char *files =
+        *location != '/' && !needs_variables(source) ? xstrdup(source->credentials_file) : NULL;
 
-    put_key_warning(b, s, &source->fetched.own_recipients);
-    buf_appendf(
-        b,
-        "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup",
-        is_bucket && !has_file ? ", with the AWS_* variables set" : "");
     put_flag(b, "to", location);
     buf_appendf(b, " --continue %s", source->fetched.cluster_id);
     for (char *rest = files, *file; (file = strsep(&rest, "\n")) != NULL;)
@@ -174,17 +178,45 @@ static void put_resumption(struct buf *b, const struct offsite_settings *s,
                 s->archive ? "" : " --archive=false");
 }
 
+static bool read_settings(const struct restore_source *source, struct offsite_settings *ret)
+{
+    char error[OFFSITE_ERROR_BYTES];
+
+    return offsite_settings_from_json(registry_setting(source->authority, OFFSITE_REGISTRY_SETTING),
+                                      ret, error) == 0;
+}
+
+void restore_ca_offer_resumption(const struct restore_source *source)
+{
+    CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
+    CLEANUP(buf_fini) struct buf line = BUF_INIT;
+    char reply[16] = "";
+
+    if (admin_wants_json() || !isatty(STDIN_FILENO) || !read_settings(source, &s) ||
+        s.recipient_count == 0 || source->fetched.own_recipients.count != s.recipient_count)
+        return;
+    fflush(stdout);
+    fputs("\nResume the off-host backups now? Answer no in a drill. [y/N] ", stderr);
+    if (fgets(reply, sizeof(reply), stdin) == NULL || tolower((unsigned char)*reply) != 'y')
+        return;
+    buf_appendf(&line, "exec \"$0\" backup");
+    put_resumption(&line, &s, source);
+    buf_append_u8(&line, '\0');
+    /* That command needs the host's lock, which this process gives up here. */
+    execl("/bin/sh", "sh", "-c", (const char *)line.data, admin_program("conclave"), (char *)NULL);
+    admin_warn("cannot run conclave backup: %s", strerror(errno));
+}
+
 char *restore_ca_advise(const struct managed *m, const struct restore_source *source)
 {
     json_t *authority = source->authority;
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf others = BUF_INIT;
     struct buf b = BUF_INIT;
-    char error[OFFSITE_ERROR_BYTES];
 
     buf_appendf(
         &b,
-        " The CA is restored, and the former members are revoked.\nHosts that have followed an earlier restore whose backups were not resumed stay cut off, because the location lacks its change of the CA: join them again, with the lines below. If there was no such restore:\nApplication hosts and standbys ");
+        " The CA is restored, and the former members are revoked.\nApplication hosts and standbys ");
     if (list_members(authority, &others))
         buf_appendf(&b, "follow by themselves.");
     else
@@ -192,9 +224,14 @@ char *restore_ca_advise(const struct managed *m, const struct restore_source *so
             &b,
             "follow once a new member has a former one's address. Otherwise, run on each:\n\n    conclave renumber %s=%s",
             m->host.name, m->host.address);
-    if (offsite_settings_from_json(registry_setting(authority, OFFSITE_REGISTRY_SETTING), &s,
-                                   error) == 0)
+    if (read_settings(source, &s)) {
+        put_key_warning(&b, &s, &source->fetched.own_recipients);
+        buf_appendf(
+            &b,
+            "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup",
+            needs_variables(source) ? ", with the AWS_* variables set" : "");
         put_resumption(&b, &s, source);
+    }
     buf_append_u8(&b, '\0');
     return (char *)b.data;
 }

@@ -17,5 +17,8 @@ int restore_ca_check(const struct managed *m, json_t *authority, const char *exp
 int restore_ca_install(const struct managed *m, json_t *authority, const char *cluster_id);
 /* What the operator has to do about application hosts and off-host backups; free(). */
 char *restore_ca_advise(const struct managed *m, const struct restore_source *source);
+/* On a terminal, asks whether to run the command that restore_ca_advise has named, if all its keys are
+ * verified. The process then becomes that command. */
+void restore_ca_offer_resumption(const struct restore_source *source);
 
 #endif

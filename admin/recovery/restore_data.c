@@ -19,6 +19,7 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/recovery/restore_source.h"
 #include "lib/datadir/layout.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/text/text.h"
@@ -174,6 +175,7 @@ char *restore_data_rename(const char *report, const char *path, const char *name
  * or got another file would be accepted, with other keys under the same log indexes. */
 static int build_member(const struct restore_data *r, const struct restore_member *m)
 {
+    const struct restore_source *s = m->source != NULL ? m->source : &(struct restore_source){0};
     char *argv[] = {
         xstrdup(admin_helper("conclave-restore")),
         xasprintf("--name=%s", m->name),
@@ -185,7 +187,12 @@ static int build_member(const struct restore_data *r, const struct restore_membe
                   m->bump_revision),
         xasprintf("--bump-revision=%s", m->bump_revision),
         xasprintf("--mark-compacted=%d", strcmp(m->bump_revision, "0") != 0),
-        xasprintf("--expect-offsite=%d", m->expects_offsite),
+        xasprintf("--expect-offsite=%d", s->expects_offsite),
+        xasprintf("--recover-above=%" PRId64, s->fetched.top_revision),
+        xasprintf("--former-dir=%s", r->data_dir),
+        xasprintf("--former-wal-dir=%s", r->wal_dir),
+        xasprintf("--enable-auth=%d", s->enables_auth || s->fetched.has_auth),
+        xasprintf("--allow-older-users=%d", s->allows_older_users),
         xstrdup(r->backup),
         NULL,
     };

@@ -11,6 +11,8 @@
 #include <stdio.h>
 #include <sys/types.h>
 
+struct restore_source;
+
 struct restore_data {
     const char *data_dir, *wal_dir; /* `wal_dir` is the setting, and may be "". */
     const char *config_file;        /* Its group names the owner of a new directory. May be NULL. */
@@ -30,7 +32,7 @@ struct restore_data {
 /* Who the restored member is, as the settings of these names say it. */
 struct restore_member {
     const char *name, *peer_urls, *cluster, *token, *bump_revision;
-    bool expects_offsite;
+    const struct restore_source *source; /* NULL in a trial, which no client will see */
 };
 
 /* `path` may be a copy, so messages use `name`. `r` needs restore_data_close either way. */

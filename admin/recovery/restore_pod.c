@@ -73,10 +73,11 @@ static int run(const struct ctl_args *args)
     if ((needless = why_needless(&s)) != NULL)
         return admin_result(json_pack("{sn}", "fetched"), "Nothing is fetched: %s.", needless);
     origin_remove(&s);
-    if (restore_source_open(&source) < 0)
+    if (restore_source_open(&source) < 0 || restore_source_check(&source) < 0)
         return -1;
     restore_source_explain(&source, admin_setting(&s, "data-dir"));
     if (origin_write(&s, source.name, source.fetched.cluster_id) < 0 ||
+        origin_write_revision(&s, source.fetched.top_revision) < 0 ||
         restore_source_save(&source, path) < 0)
         return -1;
     if (!may_bootstrap(&s))
@@ -99,7 +100,7 @@ static const struct ctl_flag flags[] = {
     {.name = "allow-older-users",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "restore a moment whose users or roles the backups lack"},
+     .usage = "restore even if users, passwords or roles were changed after the backup"},
     {.name = "guess-leases",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

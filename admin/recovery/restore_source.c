@@ -207,6 +207,18 @@ int restore_source_open(struct restore_source *s)
     return 0;
 }
 
+int restore_source_check(const struct restore_source *s)
+{
+    if (s->fetched.follows_accident)
+        return admin_fail(
+            "the cluster was wiped or rolled back before its latest timeline, %s, which may therefore lack your data. Nothing was restored: choose one of those above with --timeline",
+            s->fetched.timeline);
+    if (s->fetched.has_later_users && !s->allows_older_users)
+        return admin_fail(
+            "users, passwords or roles were changed after that moment, so the restore could give back access that was revoked. Nothing was restored. To accept that, add --allow-older-users, and repeat those changes before clients connect");
+    return 0;
+}
+
 int restore_source_save(const struct restore_source *s, const char *path)
 {
     CLEANUP(freep) char *draft = xasprintf("%s.tmp", path);

@@ -10,7 +10,7 @@
 struct restore_source {
     const char *name, *moment, *timeline, *identity, *credentials_file;
     const char *trust_dir; /* with the settings whose credentials may serve */
-    bool wants_authority, guesses_leases, allows_older_users;
+    bool wants_authority, guesses_leases, allows_older_users, enables_auth;
 
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */
@@ -28,6 +28,8 @@ struct restore_source {
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */
 int restore_source_open(struct restore_source *s);
+/* For a real restore: refuses, with admin_fail, a state that needs the operator's choice. */
+int restore_source_check(const struct restore_source *s);
 /* Copies the snapshot to a private file, which appears only when it is complete. Reports a failure. */
 int restore_source_save(const struct restore_source *s, const char *path);
 /* Of a location: says how old its newest state is, and warns if `data_dir` is of another cluster. */

@@ -26,17 +26,18 @@
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =
-    "Usage: conclave restore FILE [--bump-revision=N] [--config-file=PATH] [flags of the member]\n\n"
+    "Usage: conclave restore FILE [--config-file=PATH] [flags of the member]\n\n"
     "Replaces this host's data with the backup FILE and keeps the old data aside. Stop all members,\n"
     "run this with the same file on every host, and start them again. FILE may be compressed, or\n"
     "be - for standard input, or a location of conclave backup.\n\n"
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
     "  --timeline=N        the timeline to restore, if the location has several\n"
     "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
-    "  --allow-older-users  restore a moment whose users the location lacks; the same on every host\n"
+    "  --allow-older-users  restore even if users, passwords or roles were changed after the backup\n"
+    "  --enable-auth       start with logins even if the backup has them off; the same on every host\n"
     "  --identity=PATH     the private key of an encrypted backup; may be repeated\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
-    "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
+    "  --bump-revision=N   raise the revision by at least N; the same on every host\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
     "  --expel=NAMES       continue although these members of the old cluster show a sign of life\n"
     "  --timeout=DURATION  how long to wait for a bucket that throttles or has gone away (10m)\n"
@@ -82,6 +83,8 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
             r->source.guesses_leases = true;
         else if (strcmp(argv[i], "--allow-older-users") == 0)
             r->source.allows_older_users = true;
+        else if (strcmp(argv[i], "--enable-auth") == 0)
+            r->source.enables_auth = true;
         else
             argv[count++] = argv[i];
     }
@@ -371,7 +374,7 @@ static int replace_data(struct restore *r)
         .cluster = settings_text(s, "initial-cluster"),
         .token = settings_text(s, "initial-cluster-token"),
         .bump_revision = r->bump,
-        .expects_offsite = r->source.expects_offsite,
+        .source = &r->source,
     };
     bool is_member = !settings_are_proxy(s);
 
@@ -444,7 +447,8 @@ int restore_unmanaged(int argc, char **argv)
     }
     r.source.name = argv[1];
     argc = take_own_flags(&r, argc - 1, argv + 1);
-    if ((r.timeout != NULL && set_timeout(r.timeout) < 0) || restore_source_open(&r.source) < 0) {
+    if ((r.timeout != NULL && set_timeout(r.timeout) < 0) || restore_source_open(&r.source) < 0 ||
+        restore_source_check(&r.source) < 0) {
         restore_source_close(&r.source);
         return -1;
     }

@@ -150,10 +150,25 @@ static bool shares_wal(const struct timeline *a, const struct timeline *b)
 
 /* A new cluster or an old disk can pass the earlier revisions before its first backup. But only a
  * restore and a rescue begin an incarnation. */
+static bool began_by_accident(const struct timeline *t, const struct timeline *earlier)
+{
+    return t->id.incarnation == 0 ||
+           (t->id.incarnation == earlier->id.incarnation && shares_wal(t, earlier));
+}
+
 static bool may_lack_data(const struct timeline *t, const struct timeline *earlier)
 {
-    return extent_of(t).first < extent_of(earlier).last || t->id.incarnation == 0 ||
-           (t->id.incarnation == earlier->id.incarnation && shares_wal(t, earlier));
+    return extent_of(t).first < extent_of(earlier).last || began_by_accident(t, earlier);
+}
+
+bool lineage_has_accident(const struct reader *r, const char *name, const struct timeline *chosen)
+{
+    for (const struct timeline *earlier = r->catalog.timelines; earlier < chosen; earlier++)
+        for (const struct timeline *t = earlier + 1; t <= chosen; t++)
+            if (lineage_counts(r, earlier, name) && timeline_newest_backup(earlier) != NULL &&
+                timeline_newest_backup(t) != NULL && began_by_accident(t, earlier))
+                return true;
+    return false;
 }
 
 /* Whether the chosen one, or one between them, has gone back from an earlier one. */

@@ -19,6 +19,9 @@ enum status lineage_refuse_competitors(const struct reader *r, const struct mome
                                        const char *name, const struct timeline *chosen,
                                        struct io_error *e);
 
+/* Whether a wipe or a rollback lies between an earlier timeline and the chosen one. */
+bool lineage_has_accident(const struct reader *r, const char *name, const struct timeline *chosen);
+
 /* Says on stderr if the operator may want another timeline than the chosen one. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
                   const struct timeline *chosen, uint64_t period_ms);

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "lib/proto/messages.h"
+#include "lib/proto/recovery.h"
 #include "lib/proto/watch.h"
 #include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
@@ -865,6 +866,30 @@ Test(watch, a_keyspace_with_fewer_revisions_takes_no_watcher_back)
         harness_put(&w->h, "k", "new");
     settle(w);
     cr_assert_eq(w->clients[0].got, 2);
+    end_world(w);
+}
+
+Test(watch, a_recovery_cancels_those_from_before_its_revision)
+{
+    struct world *w = small_world();
+    struct buf body = BUF_INIT;
+
+    w->counting = true;
+    create_as(w, 0, &(struct client){.key = "k"});
+    create_as(w, 1, &(struct client){.key = "k", .start = 50});
+    create_as(w, 2, &(struct client){.key = "k", .start = 1000000002});
+    /* The clock is not set, so the revision rises by a billion. */
+    for (int field = 0; field < 3; field++)
+        wire_put_i64(&body, 0);
+    apply(w, PROTO_KIND_RECOVERY, body);
+    harness_put(&w->h, "k", "new");
+    w->revision = 1000000002;
+    cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, w->now_ms), 0);
+    for (int i = 0; i < 2; i++) {
+        cr_expect_eq(w->clients[i].outcome, OUT_COMPACTED);
+        cr_expect_eq(w->clients[i].got, 0);
+    }
+    cr_expect_eq(w->clients[2].got, 1);
     end_world(w);
 }
 

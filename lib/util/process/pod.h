@@ -17,7 +17,7 @@
 #define POD_ARCHIVE_LOGS "`kubectl logs POD -c archive`"
 #define POD_BACKUP "kubectl exec POD -c archive -- conclave backup"
 #define POD_BACKUP_OFF "`kubectl exec POD -- conclave backup --off`"
-#define POD_RESCUE "`kubectl exec POD -- conclave rescue --yes`"
+#define POD_RESCUE "`kubectl exec -it POD -- conclave rescue`"
 #define POD_VOLUME_PAGE "docs/kubernetes.md#a-member-that-does-not-start"
 #define POD_ANOTHER "another pod (" POD_VOLUME_PAGE ")"
 #define POD_REPLACE "`kubectl delete pvc CLAIM --wait=false` and `kubectl delete pod POD`"

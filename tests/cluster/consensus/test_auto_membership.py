@@ -405,13 +405,14 @@ def test_bootstrap_from_a_snapshot(has_logins):
         saved = etcdctl(source.tls, source.members[0], "--dial-timeout=25s", "--command-timeout=25s", *login, "snapshot", "save", snapshot)
         expect("snapshot save", saved.returncode, 0)
         cluster.wait_complete()
-        cluster.client().put("later")
+        later = cluster.client().put("later").header.revision
+        expect("the revision leaves room for lost writes", later > revision + 1000000)
         cluster.take_disk(cluster.members[0])
         cluster.members[0].launch()
         cluster.wait_complete()
         for member in cluster.members:
             client = member.client(wait_for_ready=True)
-            expect("the revisions", [client.get(key)[0].mod_revision for key in ("key", "later")], [revision, revision + 1])
+            expect("the revisions", [client.get(key)[0].mod_revision for key in ("key", "later")], [revision, later])
             expect("an anonymous get", error_of(member.client(user=None, wait_for_ready=True).get, "key"),
                    "etcdserver: permission denied")
 

@@ -291,7 +291,7 @@ def test_restore_command(target):
         cluster.check_equal()
         proxy.wait_healthy()
         keys, revision = proxy.contents()
-        expect("the restored keys", ([k[0] for k in keys], revision), ([b"before"], 1002))
+        expect("the restored keys", ([k[0] for k in keys], revision > 1002), ([b"before"], True))
     return "three members and their proxy serve the backup"
 
 

@@ -1,0 +1,144 @@
+"""What clients that keep running see of `conclave restore`: revisions, watches, locks and logins."""
+
+import os
+import shutil
+
+import grpc
+
+from tests.cluster.shared.backups import backup, ctl, must
+from tests.lib import Cluster, Failure, expect, start_together, until
+from tests.lib.bucket import Bucket
+from tests.lib.client import error_of
+from tests.lib.wire.protobuf import msg
+from tests.recovery.test_admin import host
+
+TTL_S = 30
+
+
+def restore(member, path, *flags, status=0, says="is restored"):
+    must(status, says, member.cluster.target.program, "restore", path, "--config-file=", *member.args()[1:], *flags)
+
+
+def restore_all(cluster, path, wiped=()):
+    cluster.stop()
+    for member in cluster.members:
+        if member in wiped:
+            shutil.rmtree(member.data_dir)
+        restore(member, path)
+    start_together(cluster.members)
+
+
+def test_revisions_rise_with_every_restore():
+    """The same backup twice, an older one, and one on hosts that remember nothing."""
+    with Cluster(3) as cluster:
+        os.chdir(cluster.dir)
+        cluster.start()
+        first = cluster.members[0]
+        with cluster.client() as client:
+            client.put("key", "older")
+            older = backup(first)
+            client.put("key", "newer")
+            newer = backup(first)
+            for path, value, wiped in ((newer, b"newer", []), (newer, b"newer", [first]), (older, b"older", cluster.members)):
+                seen = client.put("key", "lost").header.revision
+                restore_all(cluster, path, wiped)
+                for member in cluster.members:
+                    with member.client() as own:
+                        found = own.range("key")
+                        expect(f"the value at {member}", found.kvs[0].value, value)
+                        expect(f"{seen} < {found.header.revision} < 2^53", seen < found.header.revision < 2**53)
+                        with own.watch("key", start_revision=seen + 1, timeout=30) as watch:
+                            expect("the old watch is compacted", next(r for r in watch if r.canceled).compact_revision > seen)
+                cluster.check_equal()
+            last = client.put("key", "last").header.revision
+            first.crash()
+            first.start()
+            cluster.check_equal()
+            restore_all(cluster, backup(first))
+            expect("the version in a backup of a restored cluster", client.get("key")[0].mod_revision, last)
+
+
+def test_known_revision_counts_where_the_clock_is_behind():
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        member, = cluster.start().members
+        path = backup(member)
+        member.stop()
+        restore(member, path, f"--bump-revision={2**52}")
+        member.start()
+        with member.client() as client:
+            seen = client.put("key").header.revision
+            restore_all(cluster, path)
+            expect("the revision has risen", client.put("key").header.revision > seen > 2**52)
+
+
+def test_lock_that_has_changed_hands():
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        member, = cluster.start().members
+        with member.client() as client:
+            deposed, expiry = client.grant(TTL_S), client.grant(3600)
+            client.put(f"lock/{deposed:x}", lease=deposed)
+            client.put("cached", lease=expiry)
+            path = backup(member)
+            must(0, "revoked", *ctl(member), "lease", "revoke", f"{deposed:x}")
+            holder = client.grant(TTL_S)
+            token = client.put(f"lock/{holder:x}", lease=holder).header.revision
+            restore_all(cluster, path)
+            expect("the keys of the lock", list(client.range("lock/", prefix=True).kvs), [])
+            expect("a successor's lease", error_of(client.grant, TTL_S), "etcdserver: unhealthy cluster")
+            expect("the TTLs of both holders", [client.keep_alive(lease) for lease in (deposed, holder)], [0, 0])
+            expect("the lease of other data", client.get("cached")[0].lease, expiry)
+            must(0, "", *ctl(member), "snapshot", "status", backup(member))
+            successor = until("a lease is granted", lambda: client.grant(TTL_S), 120, despite=grpc.RpcError)
+            expect("the next token is higher", client.put(f"lock/{successor:x}", lease=successor).header.revision > token)
+
+
+def test_logins_stay_on_and_revoked_users_need_a_choice():
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        member, = cluster.start().members
+        without_logins = backup(member)
+        must(0, "", *ctl(member), "user", "add", "former:secret")
+        cluster.enable_auth()
+        root = [*ctl(member), "--user=" + ":".join(cluster.user)]
+        with_former = backup(member, root[-1])
+        must(0, "", *root, "user", "add", "later:secret")
+        member.stop()
+        for _ in range(2):  # Neither a new user nor an earlier restore revokes anything.
+            restore(member, with_former)
+        member.start()
+        must(0, "", *root, "user", "delete", "former")
+        member.stop()
+        restore(member, with_former, status=1, says='the deleted user "former"')
+        restore(member, with_former, "--allow-older-users")
+        restore(member, without_logins, says="Logins stay on")
+        member.launch()
+        until("the member responds", lambda: must(1, "user name is empty", *ctl(member), "get", "key") == "", despite=Failure)
+        must(2, "authentication failed", *ctl(member), "--user=root:!", "get", "key")
+
+
+def test_archive_is_consulted_where_the_host_remembers_nothing():
+    with host() as h, Bucket() as bucket:
+        def upload(*words):
+            h.run("backup", "--to", bucket.url(), "--no-encryption", *words, env=bucket.environment())
+
+        def wipe():
+            h.member.stop()
+            shutil.rmtree(h.member.data_dir)
+
+        with h.member.client() as client:
+            client.call("Auth/UserAdd", msg((1, "former"), (2, "secret")))
+            header = client.put("key", "kept").header
+            upload()
+            client.put("other")
+            client.call("Auth/UserDelete", msg((1, "former")))
+            h.run("backup", "--now")
+        wipe()
+        h.refuses(1, "add --allow-older-users", "restore", bucket.url(), "--to", header.revision)
+        h.cluster.start()
+        upload("--continue", f"{header.cluster_id:x}")
+        wipe()
+        h.refuses(1, "may therefore lack your data", "restore", bucket.url())
+        h.run("restore", bucket.url(), "--timeline=1")
+        expect("the value", h.value(), b"kept")
