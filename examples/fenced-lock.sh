@@ -9,8 +9,7 @@
 #
 # Guarantees: no increment is lost, whichever worker is killed or paused, and for however long. The
 # lock of a dead worker is free after the TTL.
-# Does not guarantee: mutual exclusion for anything that does not check the token. Tokens keep rising
-# across a restore of the cluster only with --bump-revision.
+# Does not guarantee: mutual exclusion for anything that does not check the token.
 set -euo pipefail
 PATH=$PATH:$(dirname "$0")/../build/root/bin
 [ $# = 1 ] || { echo "usage: $0 DIRECTORY" >&2; exit 2; }
