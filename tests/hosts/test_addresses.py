@@ -251,7 +251,7 @@ def survivor_with_a_new_address_is_rescued(s):
     move(s.n1, "10.0.0.11")
     refused(s.n1, "rescue --yes", "`conclave renumber 10.0.0.11`")
     expect("one member of two has a quorum", not result(s.n1, "renumber 10.0.0.11 --yes")["complete"])
-    s.n1.sh("conclave rescue --yes")
+    s.n1.sh("conclave rescue --yes --expel n2")
     s.n1.wait("conclavectl --admin member list | grep https://10.0.0.11:2380")
 
 

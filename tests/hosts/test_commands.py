@@ -325,7 +325,7 @@ def killed_rescue_is_named_and_finished(s):
     expect_in("force-new-cluster is still set", advice)
     # The file is clean again, but the member still runs with the setting.
     # A member that is stopped knows the others only by its file, which still lists n3.
-    kill_before(s.n2, "systemctl", "reset-failed*", "conclave rescue --yes --expel n3",
+    kill_before(s.n2, "systemctl", "reset-failed*", "conclave rescue --yes --expel n1,n3",
                 f"! grep -q force {CONFIG} && grep -qs force /run/conclave/started.yml")
     forced = s.n2.show("InvocationID")
     follow(s.n2, advice, "conclave rescue")

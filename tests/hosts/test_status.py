@@ -214,11 +214,11 @@ def promoted_standby_stops_when_it_is_removed(s):
 
 
 def split_is_reported_on_both_sides(s):
-    """n3 is cut off completely, so nothing can stop its rescue."""
+    """n3 is cut off completely, and its operator takes the others for dead."""
     run(["ip", "link", "set", s.n3.name, "down"])
     s.n3.wait_for_status("no leader")
     expect_advice_without_rescue(s.n3, "cut off")
-    s.n3.sh("conclave rescue --yes")
+    s.n3.sh("conclave rescue --yes --expel n1,n2")
     run(["ip", "link", "set", s.n3.name, "up"])
     for host, other in ((s.n1, "n3 .* has declared this cluster lost"), (s.n3, "n1 .* still serves")):
         host.wait(f"conclave status --timeout=5s | grep 'the cluster is split: {other}'")
@@ -252,7 +252,7 @@ def status_needs_no_quorum(s):
     took = time.monotonic() - start
     # n2 gets the same advice, and two rescues would split the cluster.
     expect_advice_without_rescue(s.n1, "Recover from quorum loss")
-    s.n1.sh("conclave rescue --yes")
+    s.n1.sh("conclave rescue --yes --expel n2")
     s.n1.sh("conclavectl --admin put rescued yes")
     return f"it took {took:.1f} s"
 
