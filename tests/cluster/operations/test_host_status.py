@@ -355,7 +355,8 @@ def test_rescue_without_a_route(target):
             said = refusal(n1, "n2: it could not be asked", "rescue", environment=failing(n2, error))
             expect(said, (os.strerror(error).lower() in said, "rescue only one side" in said), (True, True))
         refusal(n1, "n1 will become the only member", "rescue", "--expel=n2", environment=failing(n2, errno.ENETUNREACH))
-        refusal(n1, "n1 will become the only member", "rescue", environment=failing(n2, errno.EHOSTUNREACH))
+        refusal(n1, "n2: it does not respond, but may be running behind a firewall", "rescue", environment=failing(n2, errno.EHOSTUNREACH))
+        refusal(n1, "n1 will become the only member", "rescue", "--expel=n2", environment=failing(n2, errno.EHOSTUNREACH))
     return "a request that has not left this host is no silence"
 
 
