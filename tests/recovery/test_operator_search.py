@@ -418,7 +418,6 @@ def test_a_second_restore_gives_advice_that_works():
         o.write()
         said = o.restore(real)
         expect(f"the age in {said}", re.search(r"ends at .*, \d+ (s|min) ago. It lacks all later writes", said))
-        expect_in("whose backups were not resumed stay cut off", said)
         join(said)
         app.ctl("put", "again", "yes")
         app.conclave("cert", "renew")

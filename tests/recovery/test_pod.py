@@ -76,7 +76,10 @@ def test_rescue_acts_once_and_again():
         keys, incarnations = [], {first.incarnation()}
         for key in "a", "b":
             keys.append(key)
-            first.put(key)
+            seen = first.put(key)
+            if key == "b":  # Its holder may have been deposed at the lost members, so the key must go.
+                lease = first.ctl("lease", "grant", "3600")["ID"]
+                expect("a lock is taken", first.ctl("put", f"lock/{lease:x}", "", f"--lease={lease:x}"))
             second.lose_volume()
             third.lose_volume()
             says(first.wait_output("refuses connections", "rescue", "--yes"), "--expel")
@@ -92,6 +95,8 @@ def test_rescue_acts_once_and_again():
             first.wait_voters(3)
             until("the request is gone", lambda path=request: not path.exists())
             expect("the keys", third.keys(), keys)
+            expect("the revision leaves room for lost writes", third.put(key) > seen + 1000000)
+            expect("the old revision is compacted", third.ctl("get", key, f"--rev={seen}"), None)
             incarnations.add(first.incarnation())
         expect("the number of incarnations", len(incarnations), 3)
 
@@ -337,6 +342,7 @@ def test_new_release_starts_from_the_bucket():
         for member in new.members:
             member.wait_voters(3)
         expect("the restored keys", second.keys(), ["kept"])
+        expect("the revision is above the archive's", second.put("kept") > last + 1)
         second.run_sidecar(*flags, variables=aws)
         second.sidecar.wait_log("The first pod reports whether the backups begin")
         pass_time(bucket, 1200)
