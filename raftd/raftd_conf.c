@@ -19,6 +19,8 @@ const struct conf_field raftd_conf_fields[] = {
      .help = "force-new-cluster is the operator's setting, so later starts may have it too"},
     {FIELD("bootstrap-refusal", CONF_STRING, bootstrap_refusal), .def = "",
      .help = "why this member may join a cluster, but must not bootstrap one"},
+    {FIELD("records-bootstrap", CONF_BOOL, records_bootstrap), .def = "false",
+     .help = "the host keeps a record of its member outside the data directory"},
     {FIELD("initial-cluster-state", CONF_STRING, initial_cluster_state)},
     {FIELD("initial-cluster-token", CONF_STRING, initial_cluster_token)},
     {FIELD("initial-advertise-peer-urls", CONF_STRING, initial_advertise_peer_urls)},

@@ -17,6 +17,7 @@ struct raftd_conf {
     char *initial_cluster, *initial_cluster_state, *initial_cluster_token;
     bool list_from_block;    /* initial_cluster comes from a cluster block */
     char *bootstrap_refusal; /* the error of a bootstrap; "": it is allowed */
+    bool records_bootstrap;  /* The host would refuse a second one. */
     char *initial_advertise_peer_urls, *advertise_client_urls, *listen_peer_urls;
     uint64_t heartbeat_ms, election_ms;
     uint64_t snapshot_count, snapshot_catchup_entries;

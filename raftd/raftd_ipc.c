@@ -33,6 +33,7 @@
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/membership.h"
+#include "raftd/members/mismatch.h"
 #include "raftd/members/table.h"
 #include "raftd/raftd.h"
 #include "raftd/raftd_metrics.h"
@@ -51,6 +52,7 @@
 #include "raftd/requests/role.h"
 #include "raftd/upkeep/corruption.h"
 #include "raftd/upkeep/publisher.h"
+#include "raftd/wal/wal.h"
 
 /* ---- stored comes and goes ---- */
 
@@ -79,6 +81,8 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
     rejoin_check_log_end(r->rejoin, hello);
     if (membership_is_removed(r->membership))
         membership_end_removed(r->membership, membership_members(r->membership));
+    mismatch_check_start(&r->self, membership_members(r->membership),
+                         wal_info(disk_wal(r->disk))->hard_state.term);
     peer_logs_on_members(r->logs);
     if (peer_logs_is_out(r->logs)) {
         contacts_sync(r->contacts); /* The other members are to log the refusal too. */

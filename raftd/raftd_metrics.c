@@ -25,6 +25,7 @@
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/healer.h"
 #include "raftd/members/membership.h"
+#include "raftd/members/mismatch.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
@@ -248,6 +249,10 @@ static void put_host(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_anonymous_access", "gauge",
                 "1 if other hosts can use the peer port without a certificate.",
                 accepts_anonymous_peers(r));
+    metrics_u64(b, "conclave_raftd_peer_url_differs", "gauge",
+                "1 if the cluster lists this member at other peer URLs than its settings name.",
+                (mismatch_of(&r->self, membership_members(r->membership)) & MISMATCH_PEER_URL) !=
+                    0);
     if (expiry != 0)
         metrics_u64(b, "conclave_raftd_certificate_expiry_seconds", "gauge",
                     "Unix time at which the certificate presented to peers, or its CA, expires.",

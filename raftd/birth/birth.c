@@ -43,7 +43,7 @@ struct birth {
     struct birth_args args;
     bool asking;
     bool joins;                  /* by its settings, or because a listed host is in a cluster */
-    struct roll_call *roll_call; /* NULL: the list is not from a cluster block, or it joins */
+    struct roll_call *roll_call; /* NULL: it needs none, or it joins */
     uint64_t sponsor;            /* the member whose list a joining one takes */
     uint64_t deadline_ms;        /* of a new cluster's member */
     struct join *join;           /* NULL: there is a log, or nobody to ask */
@@ -328,7 +328,8 @@ void birth_start(struct birth *bi)
     }
     bi->asking = true;
     bi->deadline_ms = self_now_ms(self) + self_scaled_ms(self, ASK_NEW_MS);
-    if (self->conf->list_from_block && !bi->joins)
+    if (!bi->joins &&
+        (self->conf->list_from_block || roll_call_has_met_cluster(disk_member_dir(bi->args.disk))))
         bi->roll_call =
             roll_call_new(self, bi->args.peers, bi->args.first, disk_member_dir(bi->args.disk));
     dial_listed(bi);
@@ -388,14 +389,25 @@ static bool was_added(const struct raftd_self *self, const struct raftd_members 
     return false;
 }
 
+/* Members get their names from a restore or with a quorum. Without either there is no data, and one
+ * host with a mistyped list must not keep the others from their bootstrap. */
+static bool may_have_data(const struct raftd_members *members)
+{
+    for (size_t i = 0; i < members->count; i++)
+        if (*members->list[i].name != '\0')
+            return true;
+    return false;
+}
+
 static void join_instead(struct birth *bi, uint64_t cluster_id)
 {
     struct raftd_self *self = bi->args.self;
 
     log_warn("a listed host is a member of cluster %016" PRIx64 ", so this host joins that one "
-             "instead of bootstrapping another",
+             "instead of bootstrapping another. That works only after `member add`. If you want a "
+             "new cluster, stop that host or take it off the list",
              cluster_id);
-    roll_call_note_cluster(bi->roll_call);
+    roll_call_note_cluster(disk_member_dir(bi->args.disk));
     roll_call_free(TAKE(bi->roll_call));
     for (size_t i = 0; i < bi->args.first->count; i++) {
         peers_remove(bi->args.peers, bi->args.first->list[i].id);
@@ -442,6 +454,10 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
     }
     if (here != NULL && here->client_urls[0] != '\0')
         end_beside_cluster(bi, members, "has run at this host's peer URLs, but has lost its log");
+    if (cluster_id != 0 && cluster_id != self->cluster_id && may_have_data(members)) {
+        join_instead(bi, cluster_id);
+        return;
+    }
     /* A member of another cluster sends no list either until it has loaded its own. */
     if (bi->roll_call != NULL && cluster_id == 0 &&
         peers_cluster_of(bi->args.peers, from) != self->cluster_id)

@@ -1,8 +1,8 @@
 /*
  * Finds out which member this is, and creates its log at the first start.
  *
- * An existing log has the ids, and the settings that describe a first start are then ignored, as in
- * etcd. A member without a log asks the other members first. If it has taken part before, it has
+ * An existing log has the ids, and the settings that describe a first start are then only compared
+ * with it (members/mismatch.h). A member without a log asks the other members first. If it has taken part before, it has
  * lost its votes and acknowledgements, and must not come back as a blank voter.
  */
 #ifndef CONCLAVE_RAFTD_BIRTH_BIRTH_H

@@ -23,7 +23,6 @@ struct roll_call {
     const struct raftd_self *self;
     const struct peers *peers;
     const struct boot_cluster *first;
-    const char *member_dir;
     uint64_t started_ms;
     uint64_t confirmed_ms[RAFT_MEMBERS_MAX]; /* by place in `first`; 0: not yet */
     bool needs_all;
@@ -34,14 +33,12 @@ struct roll_call *roll_call_new(const struct raftd_self *self, const struct peer
                                 const struct boot_cluster *first, const char *member_dir)
 {
     struct roll_call *rc = xmalloc(sizeof(*rc));
-    CLEANUP(freep) char *met = finding_read(member_dir, DATA_MET_CLUSTER);
 
     *rc = (struct roll_call){.self = self,
                              .peers = peers,
                              .first = first,
-                             .member_dir = member_dir,
                              .started_ms = self_now_ms(self),
-                             .needs_all = met != NULL};
+                             .needs_all = roll_call_has_met_cluster(member_dir)};
     return rc;
 }
 
@@ -50,13 +47,18 @@ void roll_call_free(struct roll_call *rc)
     free(rc);
 }
 
-void roll_call_note_cluster(struct roll_call *rc)
+void roll_call_note_cluster(const char *member_dir)
 {
-    int r = finding_write(rc->member_dir, DATA_MET_CLUSTER,
+    int r = finding_write(member_dir, DATA_MET_CLUSTER,
                           "A listed host was a member of a running cluster.\n", true);
 
     if (r < 0)
-        log_warn("cannot write %s/" DATA_MET_CLUSTER ": %s", rc->member_dir, strerror(-r));
+        log_warn("cannot write %s/" DATA_MET_CLUSTER ": %s", member_dir, strerror(-r));
+}
+
+bool roll_call_has_met_cluster(const char *member_dir)
+{
+    return datadir_has(member_dir, DATA_MET_CLUSTER);
 }
 
 void roll_call_forget(const char *member_dir)

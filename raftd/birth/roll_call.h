@@ -1,5 +1,6 @@
 /*
- * Decides when a member whose list comes from a cluster block may bootstrap.
+ * Decides when a member may bootstrap whose list comes from a cluster block, or has led it to a
+ * running cluster before.
  *
  * Such a list is often edited after the bootstrap, and then describes a second cluster to a new
  * host. So the member waits while a listed host is there but does not confirm the same new cluster.
@@ -23,8 +24,10 @@ struct roll_call *roll_call_new(const struct raftd_self *self, const struct peer
 void roll_call_free(struct roll_call *rc);
 /* To be called several times per second. Reports what it waits for. */
 bool roll_call_is_over(struct roll_call *rc);
+
 /* A listed host is a member of a running cluster. This is remembered until the member has a log. */
-void roll_call_note_cluster(struct roll_call *rc);
+void roll_call_note_cluster(const char *member_dir);
+bool roll_call_has_met_cluster(const char *member_dir);
 void roll_call_forget(const char *member_dir);
 
 #endif

@@ -18,6 +18,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
+#include "raftd/members/mismatch.h"
 #include "raftd/members/naming.h"
 #include "raftd/members/table.h"
 #include "raftd/requests/changes.h"
@@ -99,10 +100,8 @@ static bool note_self(struct publisher *p, const struct raftd_member *own)
     snprintf(p->recorded.configured_urls, sizeof(p->recorded.configured_urls), "%s",
              self->conf->initial_advertise_peer_urls);
     p->recorded.has_peers = has_peers;
-    if (!url_list_eq(&own->peer_urls, &self->advertise_urls))
-        log_warn("the cluster lists this member at %s, but its configuration says %s; other "
-                 "members use the former",
-                 own->peer_urls.items[0], self->conf->initial_advertise_peer_urls);
+    if (p->ready_told && (mismatch_of(self, p->args.members) & MISMATCH_PEER_URL))
+        mismatch_log(self, p->args.members);
     return true;
 }
 
@@ -169,14 +168,15 @@ uint64_t publisher_start_index(const struct publisher *p)
     return p->start_index;
 }
 
-/* A managed cluster changes the setting by itself, and a discovery token serves only one bootstrap. */
+/* A managed cluster changes the setting by itself, a packaged host records its bootstrap, and a
+ * discovery token serves only one. */
 static void warn_of_second_bootstrap(const struct publisher *p)
 {
     const struct raftd_conf *conf = p->args.self->conf;
     CLEANUP(freep) char *token = finding_read(conf->data_dir, DATA_DISCOVERY);
 
     if (strcmp(conf->initial_cluster_state, "new") == 0 && *conf->tls.trust_dir == '\0' &&
-        !conf->auto_membership && token == NULL &&
+        !conf->auto_membership && !conf->records_bootstrap && token == NULL &&
         raftd_members_count_others(p->args.members, p->args.self->member_id) != 0)
         log_warn("the cluster is bootstrapped, so set initial-cluster-state to existing on every "
                  "member; that needs no restart. With new, a majority of initial-cluster that "
@@ -202,6 +202,7 @@ static void note_published(struct publisher *p, const char *name)
     p->ready_told = true;
     log_info("published local member to cluster through raft; caught up to index %" PRIu64,
              p->start_index);
+    mismatch_log(self, p->args.members);
     warn_of_second_bootstrap(p);
     daemon_ready(self->daemon);
 }
@@ -236,8 +237,19 @@ static bool is_listed_as_before(const struct publisher *p, const struct raftd_me
     return url_list_eq(&own->peer_urls, &before);
 }
 
-/* The only member of a cluster block starts with any peer URL, but those that join later dial the
- * listed one. Returns true until that is corrected. The commands of a managed host do this themselves. */
+static bool has_moved(const struct publisher *p, const struct raftd_member *own)
+{
+    const struct raftd_self *self = p->args.self;
+
+    if (mismatch_of(self, p->args.members) & MISMATCH_DEFAULT_URL)
+        return true;
+    return self->conf->list_from_block && *self->conf->tls.trust_dir == '\0' &&
+           raftd_members_count_others(p->args.members, own->id) == 0 &&
+           !url_list_eq(&own->peer_urls, &self->advertise_urls) && is_listed_as_before(p, own);
+}
+
+/* The only member starts with any peer URL, but those that join later dial the listed one. Returns
+ * true until that is corrected. The commands of a managed host do this themselves. */
 static bool corrects_peer_urls(struct publisher *p, const struct raftd_member *own)
 {
     const struct raftd_self *self = p->args.self;
@@ -245,10 +257,7 @@ static bool corrects_peer_urls(struct publisher *p, const struct raftd_member *o
         .op = PROTO_CONF_UPDATE,
         .member = {.id = own->id, .peer_urls = bytes_str(self->conf->initial_advertise_peer_urls)}};
 
-    p->change_waits =
-        !p->ready_told && self->conf->list_from_block && *self->conf->tls.trust_dir == '\0' &&
-        raftd_members_count_others(p->args.members, own->id) == 0 &&
-        !url_list_eq(&own->peer_urls, &self->advertise_urls) && is_listed_as_before(p, own);
+    p->change_waits = !p->ready_told && has_moved(p, own);
     if (p->change_waits && changes_append_own(p->args.changes, &change))
         log_info("changing the peer URL of the only member to %s",
                  self->conf->initial_advertise_peer_urls);

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/util/buf.h"
 #include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
@@ -16,6 +17,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/members/mismatch.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
@@ -23,8 +25,20 @@
 
 enum { LEADERLESS_TIMEOUTS = 5 }; /* an election that fails now and then is not worth a warning */
 
+enum { BRIEF_MS = 1000, BRIEF_COUNT_MAX = 3, BRIEF_REMIND_MS = 60000 };
+
+/* A host that accepts each connection only to end it is dialed several times per second. After a
+ * few such connections, the next one is logged only once it has lasted. */
+struct link {
+    uint64_t id, up_ms;
+    unsigned int brief_count; /* in a row */
+    bool is_untold;           /* It is up, and that is not logged yet. */
+    struct log_pace pace;
+};
+
 struct reach {
     struct reach_args args;
+    struct link links[RAFT_MEMBERS_MAX];
     uint64_t leaderless_since_ms; /* 0: there is a leader */
     uint64_t leaderless_tell_ms;
     uint32_t status_crc; /* of the last status line */
@@ -51,28 +65,78 @@ static void put_member(struct buf *b, const struct raftd_member *m)
     buf_appendf(b, "%016" PRIx64 " (%s%s%s)", m->id, m->name, *m->name != '\0' ? ", " : "", urls);
 }
 
+/* Connections to guests and removed members are not worth a line. */
+static bool is_member(const struct reach *re, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(re->args.members, id);
+
+    return m != NULL && !m->removed;
+}
+
+/* NULL: it is no member. */
+static struct link *link_of(struct reach *re, uint64_t id)
+{
+    struct link *unused = NULL;
+
+    if (!is_member(re, id))
+        return NULL;
+    for (struct link *l = re->links; l < re->links + ARRAY_LEN(re->links); l++) {
+        if (l->id == id)
+            return l;
+        if (!is_member(re, l->id))
+            unused = l;
+    }
+    if (unused != NULL)
+        *unused = (struct link){.id = id};
+    return unused;
+}
+
 static void tell_connection(const struct reach *re, uint64_t id, enum log_level level,
                             const char *what, const char *suffix)
 {
     const struct raftd_member *m = raftd_members_find(re->args.members, id);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    if (m == NULL || m->removed || re->args.self->stopping)
-        return; /* Connections to guests and removed members are not worth a line. */
+    if (!is_member(re, id) || re->args.self->stopping)
+        return;
     put_member(&text, m);
     log_write(level, "%s member %.*s%s", what, (int)text.len, (const char *)text.data, suffix);
 }
 
-void reach_on_up(const struct reach *re, uint64_t id)
+static void tell_up(const struct reach *re, struct link *l)
 {
+    l->is_untold = false;
     /* Start scripts wait for etcd's wording (docs/etcd-differences.md). */
-    tell_connection(re, id, LOG_LEVEL_INFO, "connected to",
+    tell_connection(re, l->id, LOG_LEVEL_INFO, "connected to",
                     ": established TCP streaming connection with remote peer");
 }
 
-void reach_on_down(const struct reach *re, uint64_t id)
+void reach_on_up(struct reach *re, uint64_t id)
 {
-    tell_connection(re, id, LOG_LEVEL_WARN, "lost the connection to", "");
+    struct link *l = link_of(re, id);
+
+    if (l == NULL)
+        return;
+    l->up_ms = self_now_ms(re->args.self);
+    l->is_untold = true;
+    if (l->brief_count < BRIEF_COUNT_MAX)
+        tell_up(re, l);
+}
+
+void reach_on_down(struct reach *re, uint64_t id)
+{
+    uint64_t now = self_now_ms(re->args.self);
+    struct link *l = link_of(re, id);
+
+    if (l == NULL)
+        return;
+    if (!l->is_untold)
+        tell_connection(re, id, LOG_LEVEL_WARN, "lost the connection to", "");
+    else if (log_pace_every(&l->pace, BRIEF_REMIND_MS, now, NULL))
+        tell_connection(re, id, LOG_LEVEL_WARN, "every connection to",
+                        " ends at once; the log of that host may say why");
+    l->brief_count = now < l->up_ms + BRIEF_MS ? l->brief_count + 1 : 0;
+    l->is_untold = false;
 }
 
 static void tell_leaderless(const struct reach *re, uint64_t since_ms)
@@ -89,6 +153,8 @@ static void tell_leaderless(const struct reach *re, uint64_t since_ms)
     }
     log_warn("no leader for %" PRIu64 " s%.*s", since_ms / 1000, (int)away.len,
              away.len != 0 ? (const char *)away.data : "");
+    if (mismatch_of(re->args.self, re->args.members) & MISMATCH_PEER_URL)
+        mismatch_log(re->args.self, re->args.members);
 }
 
 /* A member that has never run has published no name, but initial-cluster may have one for it. */
@@ -183,6 +249,9 @@ void reach_tick(struct reach *re)
 {
     uint64_t now = self_now_ms(re->args.self);
 
+    for (struct link *l = re->links; l < re->links + ARRAY_LEN(re->links); l++)
+        if (l->is_untold && now >= l->up_ms + BRIEF_MS)
+            tell_up(re, l);
     tell_status(re);
     if (raft_leader(consensus_raft(re->args.consensus)) != 0) {
         re->leaderless_since_ms = 0;

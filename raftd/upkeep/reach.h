@@ -24,8 +24,8 @@ struct reach_args {
 
 struct reach *reach_new(const struct reach_args *args);
 void reach_free(struct reach *re);
-void reach_on_up(const struct reach *re, uint64_t id);
-void reach_on_down(const struct reach *re, uint64_t id);
+void reach_on_up(struct reach *re, uint64_t id);
+void reach_on_down(struct reach *re, uint64_t id);
 /* Another text has replaced the status line. */
 void reach_repeat_status(struct reach *re);
 void reach_tick(struct reach *re);

@@ -13,6 +13,7 @@
 #include "raftd/birth/join_match.h"
 #include "raftd/members/admission.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/members/mismatch.h"
 #include "raftd/members/naming.h"
 
 Test(bootstrap, parse)
@@ -305,5 +306,60 @@ Test(bootstrap, naming)
 
         cr_expect_str_eq(name, rows[i].chosen, "row %zu: %s", i, name);
         free(name);
+    }
+}
+
+Test(bootstrap, mismatch)
+{
+#define A "a=http://10.0.0.1:2380"
+#define ABC A ",b=http://10.0.0.2:2380,c=http://10.0.0.3:2380"
+#define PLAIN "default=" DEFAULT_PEER_URL
+    static const struct {
+        const char *listed; /* This member is the first. */
+        size_t removed_count;
+        bool is_unused;
+        const char *initial, *advertised;
+        unsigned int found;
+    } rows[] = {
+        {ABC, 0, true, ABC, "http://10.0.0.1:2380", 0},
+        {PLAIN, 0, true, ABC, "http://10.0.0.1:2380",
+         MISMATCH_RESTORED_ALONE | MISMATCH_DEFAULT_URL | MISMATCH_LONGER},
+        {PLAIN, 0, true, "a=" DEFAULT_PEER_URL ",b=http://localhost:2381", DEFAULT_PEER_URL,
+         MISMATCH_RESTORED_ALONE | MISMATCH_LONGER},
+        {PLAIN, 0, false, ABC, "http://10.0.0.1:2380", MISMATCH_DEFAULT_URL | MISMATCH_LONGER},
+        {PLAIN, 0, true, A, "http://10.0.0.1:2380", MISMATCH_DEFAULT_URL},
+        {A, 0, true, ABC, "http://10.0.0.1:2380", MISMATCH_LONGER}, /* restored alone on purpose */
+        {A, 2, false, ABC, "http://10.0.0.1:2380", MISMATCH_OUTDATED}, /* shrunk or rescued */
+        {ABC, 0, false, A, "http://10.0.0.1:2380", MISMATCH_OUTDATED}, /* grown */
+        {ABC, 0, false, ABC, "https://10.0.0.1:2380", MISMATCH_PEER_URL},
+        {ABC, 0, false, ABC, "http://10.0.0.9:2380", MISMATCH_PEER_URL},
+        {ABC, 0, false, ABC, DEFAULT_PEER_URL, 0}, /* not set */
+        {"a=http://host:2380", 0, false, "a=http://host:2380", "http://10.0.0.1:2380", 0},
+        {"a=http://host:2380", 0, false, A, "http://10.0.0.1:2380", MISMATCH_PEER_URL},
+        {A, 0, false, "", "http://10.0.0.1:2380", 0},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        CLEANUP(boot_cluster_fini) struct boot_cluster listed = {0};
+        CLEANUP(url_list_fini) struct url_list advertised = {0};
+        struct raftd_member list[3];
+        struct raftd_members members = {list, 0};
+        char *error = NULL;
+
+        cr_assert_eq(boot_cluster_parse(rows[i].listed, &listed, &error), 0);
+        url_list_add(&advertised, bytes_str(rows[i].advertised));
+        for (size_t k = 0; k < listed.count + rows[i].removed_count; k++)
+            list[members.count++] = k < listed.count
+                                        ? (struct raftd_member){.id = k + 1,
+                                                                .name = listed.list[k].name,
+                                                                .peer_urls = listed.list[k].urls}
+                                        : (struct raftd_member){.id = k + 1, .removed = true};
+        cr_expect_eq(mismatch_find(&(struct mismatch_args){.members = &members,
+                                                           .member_id = 1,
+                                                           .name = "a",
+                                                           .initial_cluster = rows[i].initial,
+                                                           .advertised = &advertised,
+                                                           .is_unused = rows[i].is_unused}),
+                     rows[i].found, "row %zu", i);
     }
 }

@@ -48,7 +48,7 @@ def test_first_bootstrap_does_not_wait_for_an_empty_member() -> None:
 
 
 @options(not_on_etcd="etcd logs other lines")
-def test_removed_host_founds_another_cluster() -> None:
+def test_removed_host_founds_no_other_cluster() -> None:
     """A member that has no place for it answers it too, so it does not wait."""
     with Cluster(2) as cluster:
         survivor, removed = cluster.start().members
@@ -58,8 +58,7 @@ def test_removed_host_founds_another_cluster() -> None:
         removed.flags = ["--initial-cluster-token=another"]
         until(f"{survivor} stops dialing it", lambda: f"{removed.id:x}" not in "".join(
             line for line in survivor.http("/metrics")[1].splitlines() if line.startswith("etcd_network_active_peers")))
-        removed.launch()
-        until(f"{removed} bootstraps", lambda: removed.log().count("starting member") == 2)
+        ends(removed, "instead of bootstrapping another")
 
 
 @options(not_on_etcd=NOT_ETCD)
