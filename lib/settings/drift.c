@@ -13,6 +13,8 @@
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
 
+#define HOST_RECORDS "conclave_bootstrap"
+
 /* The commands that manage a host change its URLs and directories on purpose. */
 static bool is_checked(const struct settings *s)
 {
@@ -46,25 +48,68 @@ static int check_peer_url(const struct settings *s, struct settings_error *ret_e
         wanted.text);
 }
 
+/* The units have a directory for the records beside their state directories, which may be the very
+ * disks that are missing. Returns NULL (or free()) if this host has none. */
+static char *host_record(const char *state_dir)
+{
+    const char *name = state_dir != NULL ? strrchr(state_dir, '/') : NULL;
+    CLEANUP(freep) char *dir = NULL;
+
+    if (name == NULL)
+        return NULL;
+    dir = xasprintf("%.*s/" HOST_RECORDS, (int)(name - state_dir), state_dir);
+    return access(dir, F_OK) == 0 ? xasprintf("%s%s", dir, name) : NULL;
+}
+
+/* The file that names the data directory of this host's member, or NULL (free()). Managed hosts and
+ * automatic membership have rules of their own for a bootstrap. */
+static char *record_path(const struct settings *s)
+{
+    CLEANUP(freep) char *of_host = host_record(s->state_dir);
+
+    if (s->state_dir == NULL || *settings_text(s, "cluster-trust-dir") != '\0' ||
+        settings_bool(s, "local-proxy"))
+        return NULL;
+    if (is_checked(s) && (of_host == NULL || datadir_has(s->state_dir, DATA_ELSEWHERE)))
+        return xasprintf("%s/" DATA_ELSEWHERE, s->state_dir);
+    return settings_bool(s, "auto-membership") ? NULL : TAKE(of_host);
+}
+
+static char *read_record(const char *path)
+{
+    const char *name = strrchr(path, '/');
+    CLEANUP(freep) char *dir = xstrndup(path, (size_t)(name - path));
+
+    return finding_read(dir, name + 1);
+}
+
+bool drift_records_bootstrap(const struct settings *s)
+{
+    CLEANUP(freep) char *path = record_path(s), *of_host = host_record(s->state_dir);
+
+    return path != NULL && of_host != NULL;
+}
+
 static char *refuse_bootstrap(const struct settings *s)
 {
     const char *data_dir = settings_text(s, "data-dir");
-    CLEANUP(freep) char *before = NULL, *command = NULL, *dir = NULL;
+    CLEANUP(freep) char *path = record_path(s), *before = NULL, *command = NULL, *word = NULL;
 
-    if (!is_checked(s) || s->state_dir == NULL || datadir_has_data(data_dir, ""))
+    if (path == NULL || settings_are_proxy(s) || datadir_has_data(data_dir, ""))
         return NULL;
-    before = finding_read(s->state_dir, DATA_ELSEWHERE);
-    dir = advice_path(s->state_dir);
+    before = read_record(path);
+    word = advice_path(path);
     if (before != NULL)
-        command = xasprintf("mv %s/" DATA_ELSEWHERE " %s/" DATA_ELSEWHERE ".old", dir, dir);
+        command = xasprintf("mv %s %s.old", word, word);
     else if (datadir_has_data(s->state_dir, ""))
         command = advice_set_aside(s->state_dir, "");
     else
         return NULL;
-    return xasprintf("this host's member had its data in %s, and %s has none: mount the disk, "
-                     "correct data-dir, or move the data there. To start an empty cluster "
-                     "instead, run `%s`",
-                     before != NULL ? before : s->state_dir, data_dir, command);
+    return xasprintf(
+        "this host's member had its data in %s, and %s has none: mount the disk, "
+        "correct data-dir, move the data there, or restore a backup. To start an empty "
+        "cluster instead, run `%s`",
+        before != NULL ? before : s->state_dir, data_dir, command);
 }
 
 int drift_check(struct settings *s, bool is_dry_run, struct settings_error *ret_error)
@@ -82,24 +127,37 @@ int drift_check(struct settings *s, bool is_dry_run, struct settings_error *ret_
 void drift_note_data_dir(const struct settings *s)
 {
     const char *data_dir = settings_text(s, "data-dir");
-    CLEANUP(freep) char *path = NULL, *before = NULL;
+    CLEANUP(freep) char *path = record_path(s), *before = NULL;
     int r;
 
-    if (!is_checked(s) || s->state_dir == NULL || !datadir_has_data(data_dir, ""))
+    if (path == NULL || !datadir_has_data(data_dir, ""))
         return;
-    before = finding_read(s->state_dir, DATA_ELSEWHERE);
+    before = read_record(path);
     /* A copy is how data moves to another disk, so this is no reason to refuse. */
     if (before != NULL && datadir_has_data(before, "") && !paths_are_same_file(before, data_dir))
         log_warn("this member last ran on %s, which still has data; the data in %s may be older",
                  before, data_dir);
-    if (paths_are_same_file(s->state_dir, data_dir)) {
+    if (paths_are_same_file(s->state_dir,
+                            data_dir)) { /* A record in there would go with the data. */
         finding_remove(s->state_dir, DATA_ELSEWHERE);
+        free(TAKE(path));
+        if (drift_records_bootstrap(s))
+            path = host_record(s->state_dir);
+    } else if (before != NULL && strcmp(before, data_dir) == 0) {
         return;
     }
-    if (before != NULL && strcmp(before, data_dir) == 0)
+    if (path == NULL)
         return;
-    path = xasprintf("%s/" DATA_ELSEWHERE, s->state_dir);
     r = atomic_file_write(path, bytes_str(data_dir), 0600, true);
     if (r < 0)
         log_warn("cannot write %s: %s", path, strerror(-r));
+}
+
+void drift_forget_data_dir(const char *state_dir)
+{
+    CLEANUP(freep) char *of_host = host_record(state_dir);
+
+    finding_remove(state_dir, DATA_ELSEWHERE);
+    if (of_host != NULL)
+        unlink(of_host);
 }
