@@ -8,6 +8,9 @@ const char *cause_advice(enum cause cause)
         [CAUSE_NONE] = "",
         /* The member is unavailable for a reason that is not listed here. */
         [CAUSE_UNWELL] = "See `systemctl status conclave` there.",
+        /* The member advertises a client URL that does not lead to it. */
+        [CAUSE_CLIENT_URL] =
+            "Give each member an address of its own in advertise-client-urls, and restart them one at a time. Clients and proxies find the members by these URLs, so 0.0.0.0 and localhost do not work.",
         /* The member responds, but has no leader. */
         [CAUSE_NO_LEADER] =
             "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
@@ -40,6 +43,9 @@ const char *cause_advice(enum cause cause)
         /* The server at the member's URL uses another protocol. */
         [CAUSE_PROTOCOL] =
             "A server is there, but ends the connection. Check the scheme of the URL, and the member's log.",
+        /* The cluster lists the member at another peer URL than its settings name. */
+        [CAUSE_PEER_URL] =
+            "The other members dial only the listed URL. Tell them the new one with member update, which needs a quorum, or change the member's settings back. Its log has the command.",
         /* A certificate is refused. */
         [CAUSE_CERTIFICATE] =
             "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
@@ -136,8 +142,14 @@ enum cause cause_of_member(const struct survey_member *m)
         refusal = MAX(refusal, cause_of_refusal(m->ports[PORT_PEER]));
     if (m->state == STATE_EMPTY)
         return CAUSE_EMPTY;
-    if (m->is_displaced)
+    if (m->has_rival)
         return CAUSE_SPLIT;
+    if (!m->is_available && fact_is(m->facts, M_PEER_URL_DIFFERS))
+        return CAUSE_PEER_URL;
+    if (m->is_available && (m->is_displaced || (m->shares_url && m->facts == NULL)))
+        return CAUSE_CLIENT_URL;
+    if (m->is_displaced)
+        return m->state == STATE_NO_LEADER ? CAUSE_NO_LEADER : CAUSE_UNWELL;
     if (m->runs_etcd)
         return CAUSE_RUNS_ETCD;
     if (refusal < CAUSE_DISK_FULL &&

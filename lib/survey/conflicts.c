@@ -61,9 +61,27 @@ static bool has_other_leader(const struct subject *subject, const struct source 
            (fact_is(s->page, M_IS_LEADER) || source_hears(s, subject->leader->id) < 0);
 }
 
+/* Separate restores of one backup, second bootstraps and copies of a disk have equal IDs. But no two
+ * processes lead as one member, and members with a leader agree on each other's WALs. */
+static bool is_twin(const struct subject *subject, const struct source *s)
+{
+    const struct view *a = &s->view, *b = subject->leader != NULL ? &subject->leader->view : NULL;
+
+    if (b == NULL || a->leader == 0 || b->leader == 0)
+        return false;
+    FOR_EACH(m, a->members, a->count) {
+        const struct listed *same = view_find_id(b, m->id);
+
+        if (same != NULL && m->wal != 0 && same->wal != 0 && m->wal != same->wal)
+            return true;
+    }
+    return a->id == b->id && a->id == a->leader && b->id == b->leader && a->process != b->process;
+}
+
 bool subject_excludes(const struct subject *subject, const struct source *s)
 {
-    return is_other_history(&s->history, &subject->survey->history) || has_other_leader(subject, s);
+    return is_other_history(&s->history, &subject->survey->history) ||
+           has_other_leader(subject, s) || is_twin(subject, s);
 }
 
 /* ---- choosing ---- */
@@ -231,6 +249,10 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
                               describe_own(subject, is_other),
                               is_other ? own->cluster_id : own->incarnation,
                               c->is_uncertain ? ", in which no member responds" : "");
+    else if (!has_other_leader(subject, s) && is_twin(subject, s))
+        c->text = pool_printf(&survey->pool,
+                              "%s and %s have the same cluster ID, but separate leaders and logs",
+                              s->url, subject->leader->url);
     else
         c->text = pool_printf(&survey->pool, "%s has another member list and %s leader", s->url,
                               fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
@@ -255,7 +277,8 @@ void subject_list_conflicts(const struct subject *subject)
         if (s->id == 0 ||
             (!is_split && (fact_is(s->page, M_HAS_LEADER) || !has_other_members(s, current))))
             continue;
-        if (hears_only_others(subject) || is_related(survey, s))
+        if (hears_only_others(subject) || is_related(survey, s) ||
+            (is_twin(subject, s) && !is_other_history(&s->history, &survey->history)))
             add_conflict(subject, s, is_split);
         else
             texts_add(&survey->pool, &survey->other_clusters, s->url);

@@ -55,6 +55,7 @@ static void read_members(struct arena *pool, struct view *v, const json_t *list,
             .has_lag = json_object_get(m, "lag") != NULL,
             .lag = field_number(m, "lag"),
             .rtt_s = json_number_value(json_object_get(m, "rtt_seconds")),
+            .wal = id_of(field_text(m, "wal")),
         };
     }
 }
@@ -66,6 +67,7 @@ void source_read_view(struct arena *pool, struct source *s, struct bytes json)
 
     s->view = (struct view){.id = id_of(field_text(view, "id")),
                             .leader = id_of(field_text(view, "leader")),
+                            .process = id_of(field_text(view, "process")),
                             .standbys = read_texts(pool, view, "standbys")};
     read_members(pool, &s->view, json_object_get(view, "members"), false);
     if (s->history.cluster_id == 0)

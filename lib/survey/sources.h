@@ -18,12 +18,14 @@ struct listed {
     bool has_lag;
     int64_t lag;
     double rtt_s; /* 0: unknown */
+    uint64_t wal; /* stands for the number of its WAL; 0: unknown */
 };
 
 /* A member's /conclave/view, or a bare member list. */
 struct view {
     uint64_t id; /* whose view it is; 0: it is a bare list */
     uint64_t leader;
+    uint64_t process; /* random for each start of that member's raftd; 0: unknown */
     struct listed *members;
     size_t count;
     struct texts standbys; /* their peer URLs */

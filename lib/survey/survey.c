@@ -110,8 +110,14 @@ static void collect(const struct subject *subject, struct survey_member *m)
             m->id = s->id;
         } else if (is_its_url && (s->id != 0 || subject_excludes(subject, s))) {
             m->is_displaced = true;
+            if (subject_excludes(subject, s) || view_find_id(&subject->survey->list, s->id) == NULL)
+                m->has_rival = true;
         }
     }
+    FOR_EACH(other, subject->survey->list.members, subject->survey->list.count)
+        FOR_EACH(url, listed->client_urls.items, listed->client_urls.count)
+            if (other != listed && texts_have(&other->client_urls, *url))
+                m->shares_url = true;
 }
 
 static bool is_connected(const struct subject *subject, const struct survey_member *m)
@@ -144,10 +150,10 @@ static enum survey_state state_of(const struct subject *subject, const struct su
     if (f == NULL && subject->survey->has_auto_membership && is_empty(m->ports[PORT_PEER]))
         return STATE_EMPTY;
     if (f == NULL)
-        return is_connected(subject, m)            ? STATE_CONNECTED
-               : m->is_displaced                   ? STATE_FOREIGN
-               : m->listed->client_urls.count == 0 ? STATE_NOT_STARTED
-                                                   : STATE_DOWN;
+        return is_connected(subject, m)                              ? STATE_CONNECTED
+               : m->has_rival || (m->is_displaced && !m->shares_url) ? STATE_FOREIGN
+               : m->listed->client_urls.count == 0                   ? STATE_NOT_STARTED
+                                                                     : STATE_DOWN;
     if (fact_is(f, M_UNDER_REPAIR))
         return STATE_UNDER_REPAIR;
     if (fact_is(f, M_STALLED) || facts_have_state(f, "hung") || facts_have_state(f, "failed"))

@@ -28,6 +28,8 @@ struct survey_member {
     bool is_leader;
     bool is_available;
     bool is_displaced;         /* Another member or cluster responds at one of its URLs. */
+    bool has_rival;            /* That one is not in this cluster's member list. */
+    bool shares_url;           /* Another member advertises one of its client URLs too. */
     bool runs_etcd;            /* It is unavailable because the others have moved to Conclave. */
     const struct facts *facts; /* its own metrics; NULL: it could not be asked */
     /* For each port, the URL with the most evidence. NULL: none was asked. */
