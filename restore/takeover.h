@@ -14,6 +14,8 @@ struct takeover_args {
     uint64_t election_ms;     /* etcd's election-timeout */
     const char *etcd_version; /* NULL or "": unknown */
     bool force_new_cluster;
+    bool awaits_peers; /* etcd_peers.h, which presents the following files ("": none) */
+    const char *peer_cert_file, *peer_key_file;
     bool is_json_unset; /* There is a configuration file, and enable-grpc-gateway is not set. */
     /* For follow.h: the new member's directory, which exists, and its WAL's ("": in there). */
     const char *follow_into, *new_wal_dir;
