@@ -121,6 +121,11 @@ static void check_member(struct checkup *d, const struct survey_member *m)
         checkup_add(d, GRADE_WARNING, MIN(cause, CAUSE_STOPPED), LOG_CONFLICT_FORMAT, m->name,
                     m->conflicts_with)
             ->advice = cause_advice(CAUSE_LOG_CONFLICT);
+    if (fact_is(m->facts, M_PEER_URL_DIFFERS) && m->listed->peer_urls.count > 0)
+        checkup_add(d, GRADE_WARNING, CAUSE_PEER_URL,
+                    "%s is listed at %s, but its settings name another peer URL", m->name,
+                    m->listed->peer_urls.items[0])
+            ->advice = cause_advice(CAUSE_PEER_URL);
     if (absence != NULL)
         checkup_add(d, GRADE_WARNING, cause, "%s: %s", m->name, absence)->advice =
             cause_advice(cause);
