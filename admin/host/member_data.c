@@ -10,6 +10,7 @@
 #include "admin/host/system.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/datadir/member_files.h"
+#include "lib/settings/drift.h"
 #include "lib/util/xmalloc.h"
 
 bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
@@ -80,5 +81,8 @@ int member_data_set_aside(const char *data_dir, const char *wal_dir)
     if (lock_data(data_dir, &lock) < 0 ||
         (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0))
         return -1;
-    return move_aside(data_dir, DATADIR_TOP);
+    if (move_aside(data_dir, DATADIR_TOP) < 0)
+        return -1;
+    drift_forget_data_dir(admin_path(ADMIN_STATE_DIR));
+    return 0;
 }

@@ -69,7 +69,7 @@ static int check_state_link(void)
     if (lstat(dir, &st) < 0 || !S_ISLNK(st.st_mode))
         return 0;
     state = admin_unit_property(UNIT_MEMBER, "StateDirectory");
-    if (strcmp(state, "conclave") != 0 ||
+    if (strcmp(state, "conclave conclave_bootstrap") != 0 ||
         admin_run(&(struct admin_run){.argv = argv, .err = &err}) == 0)
         return 0;
     return admin_fail("%s is a symbolic link, with which systemd cannot start " UNIT_MEMBER
