@@ -1,4 +1,4 @@
-"""What clients that keep running see of `conclave restore`: revisions, watches, locks and logins."""
+"""What clients that keep running see of `conclave restore` and `rescue`: revisions, watches, locks and logins."""
 
 import os
 import shutil
@@ -6,11 +6,13 @@ import shutil
 import grpc
 
 from tests.cluster.shared.backups import backup, ctl, must
-from tests.lib import Cluster, Failure, expect, start_together, until
+from tests.lib import Cluster, Failure, expect, expect_in, options, start_together, until
 from tests.lib.bucket import Bucket
 from tests.lib.client import error_of
 from tests.lib.wire.protobuf import msg
+from tests.recovery.managed_host import PREFIX
 from tests.recovery.test_admin import host
+from tests.recovery.test_operator_search import operator
 
 TTL_S = 30
 
@@ -142,3 +144,18 @@ def test_archive_is_consulted_where_the_host_remembers_nothing():
         h.refuses(1, "may therefore lack your data", "restore", bucket.url())
         h.run("restore", bucket.url(), "--timeline=1")
         expect("the value", h.value(), b"kept")
+
+
+@options(namespaces=True)
+def test_managed_host_resumes_its_backups_and_is_rescued():
+    with operator() as o:
+        o.lose()
+        new = o.new_host()
+        command = f"{PREFIX}/bin/conclave restore {o.bucket.url()} --identity {o.dir}/key --name n9 --address {new.address}"
+        said = new.execute("sh", "-c", f"printf 'y\\ny\\n' | script -qec '{command}' /dev/null")
+        expect_in("CA:           included", said.partition("Resume the off-host backups now?")[2])
+        seen = new.ctl("--admin", "put", "key", "kept")["header"]["revision"]
+        lost = new.ctl("--admin", "member", "add", "lost", "--peer-urls=https://127.0.0.1:1")["member"]["ID"]
+        until("the rescue", lambda: new.conclave("rescue", "--yes", f"--expel={lost:x}"), 60, 1, despite=Failure)
+        found = new.ctl("--admin", "get", "key")
+        expect("the revisions", (found["kvs"][0]["mod_revision"], found["header"]["revision"] > seen + 1000000), (seen, True))
