@@ -309,6 +309,7 @@ static int force_in_pod(const struct managed *m, const struct ctl_args *args)
         (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0) ||
         request_rescue(m->data_dir, &member) < 0)
         return -1;
+    admin_changed(true);
     return admin_result(
         json_pack("{ss}", "name", name),
         "The container restarts now, with %s as the only member. `kubectl exec %s -- conclave status` shows when it serves.",
