@@ -167,6 +167,7 @@ static int run_reset(const struct ctl_args *args)
         return -1;
     if (v2 && call(url, "PUT", path, etcd_v2_user_encode(user, password), 0, NULL) < 0)
         return v3 ? admin_fail("only the v3 password was changed") : -1;
+    admin_changed(true);
     return admin_result(json_pack("{ss sb sb}", "user", user, "v3", v3, "v2", v2),
                         "The password of %s is changed for the %s.", user,
                         !v2  ? "v3 API"
