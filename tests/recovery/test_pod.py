@@ -55,7 +55,7 @@ def test_status_and_doctor_in_every_state():
         third.launch()
         first.wait_voters(3)
         says(second.wait_output(": healthy", "status"), "3 of 3 available")
-        says(second.wait_output("(?s)ok +quorum.*ok +members.*skipped +open.*ok +config", "doctor"), "backup.enabled")
+        says(second.wait_output("(?s)ok +quorum.*ok +members.*ok +open.*ok +config", "doctor"), "backup.enabled")
         third.stop()
         first.wait_output("kubectl delete pvc", "doctor")
         second.stop()
