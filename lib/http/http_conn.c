@@ -26,6 +26,9 @@ static_assert((int)HTTP_READ_BYTES >= (int)TLS_READ_BYTES_MIN, "room for a read 
 
 enum { TLS_HANDSHAKE = 0x16 }; /* how a TLS client begins (RFC 8446 section 5.1) */
 
+/* TCP keepalive as in etcd: the time of silence before the first probe, and between probes. */
+enum { PROBE_S = 30 };
+
 static void conn_on_io(void *user, unsigned int events);
 
 void http_format_peer(char *to, size_t size, const struct sockaddr *addr)
@@ -63,6 +66,15 @@ static bool is_local(const char *peer)
            strcmp(peer, "unix") == 0;
 }
 
+/* The probes find clients that have vanished, and keep the entries of firewalls and NAT alive. */
+static void set_tcp_options(int fd)
+{
+    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){PROBE_S}, sizeof(int));
+    setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &(int){PROBE_S}, sizeof(int));
+    setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &(int){1}, sizeof(int));
+}
+
 int http_conn_new(struct http_server *server, int listener_fd, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional)
 {
@@ -86,7 +98,7 @@ int http_conn_new(struct http_server *server, int listener_fd, int fd, const str
         transport_init_plain(&conn->transport, fd);
     conn->established = conn->transport.ops->handshake == NULL;
     if (addr->sa_family == AF_INET || addr->sa_family == AF_INET6)
-        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+        set_tcp_options(fd);
     http_format_peer(conn->peer, sizeof(conn->peer), addr);
     conn->is_local = is_local(conn->peer);
     list_init(&conn->reqs);
@@ -293,34 +305,16 @@ static void conn_eof(struct http_conn *conn)
         conn->proto->eof(conn);
 }
 
-/* A step of a handshake costs as much as dozens of requests: many at once must not hold up the
- * connections that stand. Those over the turn's budget are still readable in the next one. */
-static bool handshake_due(struct http_server *server)
-{
-    return time_slice_used(&server->handshakes, loop_turn_count(server->loop)) <
-           HTTP_HANDSHAKE_TURN_NS;
-}
-
 static void conn_rejected(struct http_conn *conn, const char *why)
 {
     conn->server->counters.handshake_errors++;
     conn_tell_rejected(conn, why);
 }
 
-/* True: there may be input. */
-static bool conn_handshake(struct http_conn *conn)
+bool http_conn_handshake(struct http_conn *conn)
 {
-    uint64_t start_ns;
-    int r;
+    int r = conn->transport.ops->handshake(&conn->transport);
 
-    if (!handshake_due(conn->server)) {
-        conn->server->counters.deferred++;
-        return false;
-    }
-    start_ns = loop_clock_ns();
-    r = conn->transport.ops->handshake(&conn->transport);
-    time_slice_charge(&conn->server->handshakes, loop_turn_count(conn->server->loop),
-                      loop_clock_ns() - start_ns);
     if (r == -EAGAIN)
         return false;
     if (r < 0) {
@@ -335,8 +329,7 @@ static bool conn_handshake(struct http_conn *conn)
     return true;
 }
 
-/* On a port with both schemes the first byte decides. False: it has not arrived yet. */
-static bool conn_choose_scheme(struct http_conn *conn)
+bool http_conn_choose_scheme(struct http_conn *conn)
 {
     uint8_t first = 0;
 
@@ -356,10 +349,6 @@ size_t http_conn_read(struct http_conn *conn)
     struct http_server *server = conn->server;
     ssize_t n;
 
-    if (conn->optional.tls != NULL && !conn_choose_scheme(conn))
-        return 0;
-    if (!conn->established && !conn_handshake(conn))
-        return 0;
     n = conn->transport.ops->read(&conn->transport, server->read_buf, HTTP_READ_BYTES);
     if (n == 0)
         conn_eof(conn);
@@ -499,7 +488,9 @@ void http_conn_flush(struct http_conn *conn)
 
 void http_conn_tick(struct http_conn *conn, uint64_t now_ms)
 {
-    if (conn->deadline_ms != 0 && now_ms >= conn->deadline_ms &&
+    bool waits_for_server = !conn->established && !list_empty(&conn->unread_link);
+
+    if (conn->deadline_ms != 0 && now_ms >= conn->deadline_ms && !waits_for_server &&
         (now_ms >= conn->reading_until_ms || conn->lingering)) {
         if (!conn->lingering)
             conn->server->counters.timeouts++;

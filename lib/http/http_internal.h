@@ -42,7 +42,6 @@ enum {
     HTTP_CONN_WINDOW_BYTES = 16 * 1024 * 1024,
     HTTP_WIDE_CONNS = 4,
     HTTP_ACCEPTS_PER_TURN = 64,
-    HTTP_HANDSHAKE_TURN_NS = 2000000,    /* for TLS handshakes; one step takes up to 1 ms */
     HTTP_REST_MS = 1000,                 /* nothing came for so long: buffers are given back */
     HTTP_WRITE_ROUND_BYTES = 128 * 1024, /* made before a writev */
     HTTP_WRITE_TURN_BYTES = 512 * 1024,  /* per connection and turn */
@@ -291,7 +290,7 @@ struct http_conn_intake {
 struct http_conn {
     struct list link;        /* server->conns */
     struct list dirty_link;  /* server->dirty */
-    struct list unread_link; /* server->unread or paused */
+    struct list unread_link; /* server->unread or paused, or a queue of server->handshakes */
     struct http_server *server;
     struct transport transport;
     struct loop_io *io;
@@ -315,6 +314,7 @@ struct http_conn {
     struct http_chunk_queue spent; /* chunks that segments of this round point at */
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t opened_ms;
+    uint64_t queued_ms;        /* when its handshake began to wait for the server */
     uint64_t read_ms;          /* when input last came */
     uint64_t held_until_ms;    /* HTTP/2: nothing is sent before; 0: not held */
     uint64_t partly_hold_ms;   /* what remains of an endless hold once the server serves partly */
@@ -328,6 +328,7 @@ struct http_conn {
     bool doomed : 1;           /* to be destroyed at the next safe place */
     bool finish : 1;           /* close when the output has left */
     bool lingering : 1;        /* output shut down; reading until the peer closes too */
+    bool has_begun_handshake : 1;
     bool read_closed : 1;
     bool read_paused : 1; /* by the protocol */
     bool draining : 1;
@@ -390,8 +391,11 @@ struct http_server {
     bool draining;
     uint64_t drain_idle_ms; /* from then on, connections without a request are closed */
     uint64_t drain_deadline_ms;
-    bool read_secret;             /* what was just read has some of a secret body */
-    struct time_slice handshakes; /* in ns */
+    bool read_secret; /* what was just read has some of a secret body */
+    struct {
+        struct list begun, fresh; /* connections with input for their handshake */
+        struct loop_hook *hook;
+    } handshakes;
     void (*drain_done)(void *user);
     void *drain_user;
 };
@@ -428,7 +432,8 @@ void http_intake_tick(struct http_conn *conn, uint64_t now_ms);
 
 /* http_turns.c */
 void http_turns_read(struct http_conn *conn); /* now, or when its turn has come */
-void http_turns_read_on(void *server);        /* the two hooks */
+void http_turns_read_on(void *server);        /* the three hooks */
+void http_turns_handshake(void *server);
 void http_turns_flush(void *server);
 
 /* http_conn.c */
@@ -448,7 +453,10 @@ void http_conn_drain(struct http_conn *conn);
 void http_conn_destroy(struct http_conn *conn);
 void http_conn_settle(struct http_conn *conn); /* destroys it, or watches its socket as needed */
 bool http_conn_wants_input(const struct http_conn *conn);
-size_t http_conn_read(struct http_conn *conn); /* once; returns how many bytes */
+/* On a port with both schemes the first byte decides. False: it has not arrived yet. */
+bool http_conn_choose_scheme(struct http_conn *conn);
+bool http_conn_handshake(struct http_conn *conn); /* One step. True: the handshake is complete. */
+size_t http_conn_read(struct http_conn *conn);    /* once; returns how many bytes */
 void http_conn_report(const struct http_conn *conn, enum http_limit limit, uint64_t value);
 /* Brings counters.unread_bytes up to date with this connection. */
 static inline void http_conn_count_unread(struct http_conn *conn)

@@ -39,6 +39,7 @@ const struct http_limits http_limits_default = {
 enum {
     TICK_MS_MAX = 1000,
     TICK_MS_MIN = 5,
+    CROWD = 256, /* of new TLS connections */
 };
 
 static uint64_t min_time(uint64_t a, uint64_t b)
@@ -94,12 +95,37 @@ static bool resume_listeners(struct http_server *server)
     return paused;
 }
 
+static bool is_new_tls(const struct http_conn *conn)
+{
+    return conn->proto == NULL && !conn->lingering && conn->transport.ops->handshake != NULL;
+}
+
+/* A crowd of handshakes keeps the clients' hosts as busy as the server, so the deadline for a slow
+ * client would close them all. They get as long as an idle connection. */
+static void prolong_crowd(struct http_server *server)
+{
+    size_t count = 0;
+
+    LIST_FOREACH(it, &server->conns)
+        count += is_new_tls(LIST_ENTRY(it, struct http_conn, link));
+    if (count < CROWD)
+        return;
+    LIST_FOREACH(it, &server->conns) {
+        struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
+
+        if (is_new_tls(conn) && conn->deadline_ms != 0)
+            conn->deadline_ms =
+                MAX(conn->deadline_ms, conn->opened_ms + server->limits.idle_ms_max);
+    }
+}
+
 static void server_on_tick(void *user)
 {
     struct http_server *server = user;
     uint64_t now_ms = loop_now_ms(server->loop);
     bool cut = server->draining && now_ms >= server->drain_deadline_ms;
 
+    prolong_crowd(server);
     LIST_FOREACH_SAFE(it, next, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 
@@ -165,6 +191,10 @@ struct http_server *http_server_new(struct loop *loop, const struct http_handler
     server->read_on =
         loop_hook_new(loop, "http input", LOOP_PHASE_WORK, http_turns_read_on, server);
     server->tick = loop_timer_new(loop, "http tick", server_on_tick, server);
+    list_init(&server->handshakes.begun);
+    list_init(&server->handshakes.fresh);
+    server->handshakes.hook =
+        loop_hook_new(loop, "http handshakes", LOOP_PHASE_WORK, http_turns_handshake, server);
     http_steer_init(server);
     server->read_buf = xmalloc(HTTP_READ_BYTES);
     return server;
@@ -181,6 +211,7 @@ void http_server_free(struct http_server *server)
         listener_free(LIST_ENTRY(server->listeners.next, struct http_listener, link));
     loop_hook_free(server->flush);
     loop_hook_free(server->read_on);
+    loop_hook_free(server->handshakes.hook);
     loop_timer_free(server->tick);
     http_steer_fini(server);
     http_req_pool_free(server);

@@ -56,7 +56,8 @@ static const struct {
     [HTTP_LIMIT_QUEUED_BYTES] = {LIMIT_SCOPE_SERVER, "connection-backlog",
         "refused a request: its connection accepts no data, and more than", "bytes are unread"},
     /* A client must complete the TLS handshake and send the headers of a request within
-     * {http_server.c: header_ms_max ms}. Otherwise the server closes the connection. */
+     * {http_server.c: header_ms_max ms}. Otherwise the server closes the connection. If hundreds of TLS
+     * clients connect together, they get {http_server.c: idle_ms_max ms}. */
     [HTTP_LIMIT_HEADER_TIME] = {LIMIT_SCOPE_SERVER, "header-timeout",
         "closed a connection: no complete request headers within", "ms"},
     /* Once the server has admitted a request body, the body must arrive within
