@@ -10,6 +10,7 @@
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/daemons.h"
 #include "supervisor/datadir.h"
+#include "supervisor/listen.h"
 #include "supervisor/logfiles/audit_log.h"
 #include "lib/settings/settings.h"
 
@@ -61,7 +62,7 @@ static int check(const struct settings *s, struct settings_error *e)
             warn(s->notices[i].text);
     if (settings_verify_certificates(s, warn, e) < 0 || settings_check_expiry(s, e) < 0)
         return -1;
-    if (audit_log_check_directory(s, &e->text) < 0) {
+    if (listener_set_check(s, &e->text) < 0 || audit_log_check_directory(s, &e->text) < 0) {
         e->exit_status = EXIT_FAILURE;
         return -1;
     }

@@ -115,6 +115,12 @@ static const struct listener *find_shared(const struct listener_set *set, const 
     return NULL;
 }
 
+static void add_listener(struct listener_set *set, struct listener l)
+{
+    set->items = xreallocarray(set->items, set->count + 1, sizeof(*set->items));
+    set->items[set->count++] = l;
+}
+
 static bool has_socket(const struct listener_set *set, int fd)
 {
     struct stat st, other;
@@ -171,6 +177,84 @@ static bool implies_ipv6(const struct settings *s, const struct url *u, struct u
 static bool leaves_ipv4(const struct settings *s, const struct url *u)
 {
     return is_ipv6(u) && port_has(s, u->port, is_any_ipv4);
+}
+
+/* ---- URLs that overlap ---- */
+
+/* Whether the socket of `wide` takes all connections that are meant for `u`. */
+static bool covers(const struct settings *s, const struct url *wide, const struct url *u)
+{
+    if (*u->port == '\0' || strcmp(u->port, "0") == 0 || strcmp(wide->port, u->port) != 0)
+        return false;
+    if (strcmp(wide->host, "::") == 0)
+        return is_ipv6(u) || !leaves_ipv4(s, wide);
+    return is_any_ipv4(wide) ? !is_ipv6(u) : strcmp(url_dial_host(wide), url_dial_host(u)) == 0;
+}
+
+/* A URL needs no socket if another one of its list serves its address in the same way. */
+static bool is_redundant(const struct settings *s, const struct setting_urls *urls, size_t at)
+{
+    const struct url *u = &urls->items[at];
+
+    for (size_t i = 0; i < urls->count; i++) {
+        const struct url *other = &urls->items[i];
+
+        if (strcmp(other->scheme, u->scheme) == 0 && covers(s, other, u) &&
+            (i < at || !covers(s, u, other)))
+            return true;
+    }
+    return false;
+}
+
+/* What has been seen so far is in `seen`, without sockets. URLs that open_url joins are no conflict. */
+static int check_url(const struct listener_set *seen, const struct settings *s,
+                     struct listener kind, const struct url *u, char **ret_why)
+{
+    if (find_shared(seen, kind.setting, u->text) != NULL)
+        return 0;
+    for (size_t i = 0; i < seen->count; i++) {
+        const struct listener *l = &seen->items[i];
+        CLEANUP(url_fini) struct url other = {0};
+        CLEANUP(freep) char *error = NULL;
+
+        if ((strcmp(l->daemon, kind.daemon) == 0 && strcmp(l->url, u->text) == 0) ||
+            url_parse(bytes_str(l->url), &other, &error) < 0 ||
+            (!covers(s, &other, u) && !covers(s, u, &other)))
+            continue;
+        *ret_why =
+            xasprintf("listen tcp %s: bind: address already in use (--%s): it overlaps %s of "
+                      "--%s, so one of the two needs another port",
+                      strchr(u->text, ':') + 3, kind.setting, l->url, l->setting);
+        return -EINVAL;
+    }
+    return 0;
+}
+
+int listener_set_check(const struct settings *s, char **ret_why)
+{
+    struct listener_set seen = {0};
+    int r = 0;
+
+    if (settings_bool(s, "socket-reuse-port"))
+        return 0;
+    for (size_t i = 0; i < daemon_kind_count; i++) {
+        const struct daemon_kind *kind = &daemon_kinds[i];
+
+        for (size_t k = 0; k < DAEMON_LISTS_MAX && kind->lists[k].setting != NULL; k++) {
+            struct listener l = {.fd = -1, .daemon = kind->name, .setting = kind->lists[k].setting};
+            CLEANUP(setting_urls_fini) struct setting_urls urls = settings_urls(s, l.setting);
+
+            for (size_t n = 0; n < urls.count && r == 0 && daemon_kind_may_run(kind, s); n++) {
+                if (is_redundant(s, &urls, n))
+                    continue;
+                r = check_url(&seen, s, l, &urls.items[n], ret_why);
+                l.url = xstrdup(urls.items[n].text);
+                add_listener(&seen, l);
+            }
+        }
+    }
+    listener_set_close(&seen);
+    return r;
 }
 
 /* ---- opening ---- */
@@ -231,8 +315,7 @@ static int open_url(struct listener_set *set, const struct settings *s, struct l
     kind.url = xasprintf("%s%s", mark, u->text);
     if (local)
         note_local_socket(&kind, u->host);
-    set->items = xreallocarray(set->items, set->count + 1, sizeof(*set->items));
-    set->items[set->count++] = kind;
+    add_listener(set, kind);
     return 0;
 }
 
@@ -245,8 +328,11 @@ static int open_list(struct listener_set *set, const struct settings *s, const c
     for (size_t i = 0; i < urls.count; i++) {
         CLEANUP(url_fini) struct url ipv6 = {0};
         CLEANUP(freep) char *why = NULL;
-        int r = open_url(set, s, kind, mark, &urls.items[i], ret_why);
+        int r;
 
+        if (is_redundant(s, &urls, i))
+            continue;
+        r = open_url(set, s, kind, mark, &urls.items[i], ret_why);
         if (r < 0)
             return r;
         if (!implies_ipv6(s, &urls.items[i], &ipv6))
@@ -288,6 +374,8 @@ static void drop_outdated(const struct settings *s)
             for (size_t n = 0; n < urls.count; n++) {
                 CLEANUP(url_fini) struct url ipv6 = {0};
 
+                if (is_redundant(s, &urls, n))
+                    continue;
                 want_stored(s, &urls.items[n]);
                 if (implies_ipv6(s, &urls.items[n], &ipv6))
                     want_stored(s, &ipv6);
@@ -338,14 +426,13 @@ int listener_set_open_admin(struct listener_set *set, const struct settings *s, 
     }
     l.url = xasprintf("admin+unix://%s", path);
     note_local_socket(&l, path);
-    set->items = xreallocarray(set->items, set->count + 1, sizeof(*set->items));
-    set->items[set->count++] = l;
+    add_listener(set, l);
     return 0;
 }
 
 static void close_listener(struct listener *l)
 {
-    close(l->fd);
+    closep(&l->fd);
     remove_local_socket(l);
     free(l->path);
     free(l->url);
@@ -366,9 +453,11 @@ void listener_set_close_admin(struct listener_set *set)
 int listener_set_open(struct listener_set *set, const struct settings *s, char **ret_why)
 {
     bool apart = *settings_text(s, "listen-client-http-urls") != '\0';
-    int r = 0;
+    int r = listener_set_check(s, ret_why);
 
     *set = (struct listener_set){0};
+    if (r < 0)
+        return r;
     drop_outdated(s);
     for (size_t i = 0; i < daemon_kind_count; i++) {
         const struct daemon_kind *kind = &daemon_kinds[i];

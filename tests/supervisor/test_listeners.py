@@ -24,6 +24,23 @@ def test_are_marked():
         m.wait_event(f"^gatewayd0 listens {re.escape(both)}$")  # what is for both has no mark
 
 
+def test_overlapping_urls_share_a_socket():
+    with Member() as m:
+        for hosts, served in ((("127.0.0.1", "0.0.0.0"), "0.0.0.0"), (("127.0.0.1", "localhost"), "127.0.0.1")):
+            m.start("--listen-client-urls=" + ",".join(f"http://{host}:{m.port}" for host in hosts))
+            m.wait_event(f"^gatewayd0 listens {re.escape(f'http://{served}:{m.port}')}")
+            socket.create_connection(("127.0.0.1", m.port), timeout=30).close()
+            m.end(signal.SIGTERM)
+
+
+def test_overlapping_urls_of_two_settings_are_refused():
+    for flags in [], ["--check-config"]:
+        with Member() as m:
+            m.launch(f"--listen-metrics-urls=http://0.0.0.0:{m.port}", *flags)
+            expect("status 1", m.end(), 1)
+            expect("it names the other URL", f"it overlaps http://127.0.0.1:{m.port} of --listen-client-urls" in m.log())
+
+
 def test_socket_outlives_gatewayd():
     with Member() as m:
         m.start()
