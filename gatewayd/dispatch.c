@@ -17,8 +17,6 @@
 #include "gatewayd/v3/status.h"
 #include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
-#include "lib/http/http_access.h"
-#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/text/utf8.h"
 
@@ -96,19 +94,12 @@ static bool misses_leader(const struct grpc_call *call)
 static bool admit_request(void *backend, struct server_request *r)
 {
     struct gatewayd *gw = backend;
-    bool is_open = backend_auth_is_off(gw->backend);
 
     if (!steering_admits_request(gw->steering, r) || !json_gate_admits_request(gw, r))
         return false;
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
         return true;
-    if (is_open && !gw->origin_warned && http_origin_is_foreign(r->http) &&
-        http_cors_is_open(gw->conf->server.cors)) {
-        gw->origin_warned = true;
-        log_warn("a web page of another origin has sent a request, and without authentication any "
-                 "such page can write here; `cors: []` refuses them");
-    }
     /* Only a managed certificate names a user over JSON. etcd refuses the request rather than ignore
      * the name. */
     if (backend_auth_state(gw->backend)->enabled &&

@@ -75,7 +75,6 @@ struct gatewayd {
     struct loop_timer *leaderless_timer; /* active: there has been no leader for a short time */
     bool leaderless;                     /* it has fired */
     struct list slow_requests;           /* status/slow_requests.c */
-    bool origin_warned;                  /* the log has told of a request from a foreign web page */
     struct log_pace loginless;           /* v3/identity.c */
     struct list withdrawals;             /* v3/contest.c */
     struct list hashings;                /* status/own_hash.c */

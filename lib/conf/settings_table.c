@@ -245,8 +245,8 @@ const struct setting_def setting_defs[] = {
              "revisions)."},
     {.name = "enable-v2", .type = SETTING_BOOL, .def = "true", .daemons = FOR_GATEWAYD,
      .series = "3.2-3.5", .group = "Clustering",
-     .help = "Serve the v2 API. Enabling v3 authentication closes an unprotected v2 API, and a "
-             "cluster that was migrated from etcd has none, unless this is set to true explicitly."},
+     .help = "Serve the v2 API. A cluster that was migrated from etcd has none, unless this is set "
+             "to true explicitly."},
     {.name = "v2-deprecation", .type = SETTING_ENUM, .def = "write-only",
      .effect = SETTING_MEANINGLESS,
      .values = "not-yet,write-only,write-only-skip-check,write-only-drop-data,gone",
@@ -334,14 +334,14 @@ const struct setting_def setting_defs[] = {
     {.name = "tls-max-version", .type = SETTING_STRING, .daemons = FOR_RAFTD | FOR_GATEWAYD | FOR_PROXYD,
      .values = ",TLS1.2,TLS1.3", .series = "3.5-", .group = "Security",
      .help = "Maximum TLS version: TLS1.2 or TLS1.3. If empty: no limit."},
-    {.name = "cors", .type = SETTING_ORIGINS, .def = "*", .daemons = FOR_GATEWAYD | FOR_PROXYD,
+    {.name = "cors", .type = SETTING_ORIGINS, .def = "none", .daemons = FOR_GATEWAYD | FOR_PROXYD,
      .series = "2.3-", .group = "Security",
-     .help = "Origins whose web pages may write and read responses (CORS), or * for all. The value "
-             "[] (as a flag: none) refuses all requests from web pages of other origins."},
+     .help = "Other origins whose web pages may use the HTTP APIs (CORS), such as "
+             "https://app.example, or * for all."},
     {.name = "host-whitelist", .type = SETTING_LIST, .def = "*", .daemons = FOR_GATEWAYD | FOR_PROXYD,
      .series = "3.4-", .group = "Security",
      .help = "Allowed values of the Host header in HTTP requests without TLS, or * for all. "
-             "Protects against DNS rebinding."},
+             "Browsers may use only known names, and a name in this list is one."},
     {.name = "trusted-proxies", .type = SETTING_LIST, .daemons = FOR_GATEWAYD | FOR_PROXYD,
      .series = "", .group = "Security",
      .help = "Proxies whose X-Forwarded-For is believed: IP addresses, CIDR ranges or CN=NAME."},

@@ -150,10 +150,24 @@ static bool origin_names(const struct http_req *req, struct bytes host)
     return bytes_eq(bytes_of(authority, (size_t)(origin.data + origin.len - authority)), host);
 }
 
+/* A page's GET to its own origin has no Origin. Firefox lets a script replace User-Agent, and headless
+ * Chromium sends no Accept-Language. All browsers name Gecko, and PowerShell names only Mozilla.
+ * WebSocket libraries send Origin too, but there a script cannot change the other two fields. */
+bool http_is_from_browser(const struct http_req *req)
+{
+    struct bytes agent = http_req_header(req, "user-agent");
+
+    return (http_req_header(req, "origin").data != NULL &&
+            http_req_header(req, "sec-websocket-key").data == NULL) ||
+           http_req_header(req, "accept-language").data != NULL ||
+           (agent.len != 0 && memmem(agent.data, agent.len, "Gecko", strlen("Gecko")) != NULL);
+}
+
 bool http_origin_is_foreign(const struct http_req *req)
 {
     return http_req_header(req, "origin").data != NULL &&
-           (!origin_names(req, http_req_authority(req)) || !host_is_certain(req));
+           (!origin_names(req, http_req_authority(req)) ||
+            (!host_is_certain(req) && http_is_from_browser(req)));
 }
 
 /* The reverse, an https page at an http port, is a reverse proxy that terminates TLS. */
@@ -177,10 +191,19 @@ bool http_origin_is_other_site(const struct http_req *req)
            (forwarded.len == 0 || !origin_names(req, forwarded));
 }
 
+/* A page that embeds a URL, such as that of a script, sends no Origin, and learns the status. */
+static bool is_embedded_elsewhere(const struct http_req *req)
+{
+    struct bytes site = http_req_header(req, "sec-fetch-site");
+
+    return (bytes_eq(site, BYTES_LIT("cross-site")) || bytes_eq(site, BYTES_LIT("same-site"))) &&
+           !bytes_eq(http_req_header(req, "sec-fetch-dest"), BYTES_LIT("document"));
+}
+
 bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write)
 {
     if (strcmp(cors, HTTP_ORIGINS_NONE) == 0)
-        return http_origin_is_foreign(req);
+        return http_origin_is_foreign(req) || is_embedded_elsewhere(req);
     return may_write && http_origin_is_other_site(req) &&
            !cors_allows(cors, http_req_header(req, "origin"));
 }

@@ -26,7 +26,8 @@ enum { HTTP_CORS_HEADERS = 3 };
 size_t http_cors_headers(const struct http_req *req, const char *origins,
                          struct http_header headers[HTTP_CORS_HEADERS]);
 
-#define HTTP_ORIGINS_NONE "none" /* the value of `cors: []`, which refuses foreign pages */
+#define HTTP_ORIGINS_NONE "none" /* the default of cors, which refuses foreign pages */
+bool http_is_from_browser(const struct http_req *req);
 /* A browser sends Origin with every write and WebSocket. Most other clients send none, and some
  * WebSocket libraries send the server's own. */
 bool http_origin_is_foreign(const struct http_req *req);

@@ -63,22 +63,11 @@ static bool forwarded_hosts_are_known(const struct server_request *r)
     return true;
 }
 
-/* A page's GET to its own origin has no Origin. Firefox lets a script replace User-Agent, and headless
- * Chromium sends no Accept-Language. All browsers name Gecko, and PowerShell names only Mozilla. */
-static bool is_from_browser(const struct http_req *req)
-{
-    struct bytes agent = http_req_header(req, "user-agent");
-
-    return http_req_header(req, "origin").data != NULL ||
-           http_req_header(req, "accept-language").data != NULL ||
-           (agent.len != 0 && memmem(agent.data, agent.len, "Gecko", strlen("Gecko")) != NULL);
-}
-
 /* Browsers send Sec-Fetch-Mode only to https and loopback URLs, which cannot be rebound. Node.js always
  * sends it, with Accept-Language. */
 static bool is_from_plain_page(const struct http_req *req)
 {
-    return is_from_browser(req) &&
+    return http_is_from_browser(req) &&
            !bytes_has_prefix(http_req_header(req, "origin"), BYTES_LIT("https://")) &&
            http_req_header(req, "sec-fetch-mode").data == NULL;
 }
@@ -94,7 +83,7 @@ static bool is_from_own_proxy(const struct http_req *req)
 
 bool rebinding_is_suspected(const struct server_request *r)
 {
-    if (http_req_tag(r->http) == SERVER_PORT_METRICS || !is_from_plain_page(r->http) ||
+    if (!is_from_plain_page(r->http) ||
         http_cors_names(r->server->conf->cors, http_req_header(r->http, "origin")))
         return false;
     if (is_from_own_proxy(r->http))

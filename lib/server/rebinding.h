@@ -13,12 +13,11 @@
 /* Whether Host is an IP address, localhost, or a name in the server's settings or certificate. */
 bool rebinding_host_is_known(const struct server_request *r);
 /* Whether a browser has sent the request without TLS to an unknown name, for a page that cors does
- * not list. Other clients may use any name, and so may all at the metrics port, which serves no keys. */
+ * not list. Other clients may use any name. */
 bool rebinding_is_suspected(const struct server_request *r);
 
 #define REBINDING_TEXT                                                                             \
-    "A browser's request for an unknown host name is refused to prevent DNS rebinding, because "   \
-    "cors is restricted. Add the name to host-whitelist on the member or proxy that the name "     \
-    "leads to, or use an IP address."
+    "A browser's request for an unknown host name is refused to prevent DNS rebinding. Add the "   \
+    "name to host-whitelist on the member or proxy that the name leads to, or use an IP address."
 
 #endif

@@ -108,7 +108,7 @@ class Side:
     """One cluster, the connection to it, and what its answers look like once they are masked."""
 
     def __init__(self, target, members):
-        self.cluster = harness.Cluster(target, members, CHEAP_PASSWORDS + ["--enable-v2"] * target.is_etcd)
+        self.cluster = harness.Cluster(target, members, CHEAP_PASSWORDS + ["--enable-v2" if target.is_etcd else "--cors=*"])
         self.member = self.cluster.members[0]
         self.connection = None
         self.open = {}  # by name: socket, response

@@ -152,8 +152,9 @@ def test_console_guards(target):
             expect(f"{path} at the metrics port", Page(metrics).get(path).status, 404)
             expect(f"{path} at the admin socket", curl(member, path)[0], 404)
         for address in (metrics, proxy_metrics):
-            expect(f"any name at the metrics port {address}",
-                   Page(address).get("/health", headers={"Host": "other.example", "Accept-Language": "en"}).status, 200)
+            expect(f"another name at the metrics port {address}, for a browser and for a scraper",
+                   [Page(address).get("/health", headers={"Host": "other.example", **browser}).status
+                    for browser in ({"Accept-Language": "en"}, {})], [421, 200])
         proxies.stop()
         cluster.stop()
     return "files, headers, origins, hosts and paths"
@@ -169,6 +170,7 @@ def test_console_settings(target):
         for name in ("lib/a.js", "README.md", "eslint.config.js", ".hidden.js", "../outside.js"):
             (files / name).write_text("first")
         member.environment["CONCLAVE_CONSOLE_DIR"] = str(files)
+        cluster.flags = ["--cors=https://front.example"]
         cluster.start()
         off = start_proxy(proxies, member, "--console=off")
         apart = start_proxy(proxies, member, f"--listen-console-urls=http://{own}", "--cors=https://front.example:443")
@@ -264,7 +266,7 @@ def check_own_port_serves(page, token):
 def test_console_with_client_certificates(target):
     """Client certificates protect the store; the v2 API and cluster information are open behind them."""
     ports = [f"127.0.0.1:{free_port()}" for _ in range(2)]
-    flags = ["--bcrypt-cost=4", "--enable-v2=true", "--auth-open-cluster-info"]
+    flags = ["--bcrypt-cost=4", "--enable-v2=true", "--auth-open-cluster-info", "--cors=*"]
     with Certs() as certs, Cluster(target, 1, certs.flags + flags, certs) as cluster, \
             Cluster(target, 0, certs.flags, certs) as proxies:
         certs.sign("server", "ca", "member", "subjectAltName=IP:127.0.0.1,DNS:*.certified.example")
@@ -302,8 +304,9 @@ def test_console_with_client_certificates(target):
         expect("the user of an unmanaged certificate", certificate_user(page), "")
         expect_text("the certificate of root", page.call("/kv/put", PUT), 400, "user name is empty")
         page.must("/kv/range", RANGE, page.login("root"))
+        login = {"Authorization": page.login("root")}
         for path, body in (("users/root", '{"user":"root","password":"secret"}'), ("enable", "")):
-            expect_text(f"v2 {path}", page.request("PUT", f"/console/v2/auth/{path}", body), 201 if body else 200, "")
+            expect_text(f"v2 {path}", page.request("PUT", f"/console/v2/auth/{path}", body, login), 201 if body else 200, "")
         for origin, status in ((page.origin, 200), (FOREIGN, 401)):
             expect(f"the certificate's v2 user, from {origin}", page.get("/v2/auth/users", {"Origin": origin}).status, status)
         cluster.stop()

@@ -9,7 +9,7 @@ from tests.cluster.shared.proxy import before
 from tests.lib import expect, until
 from tests.lib.certificates import Certs, curl, loaded, run
 from tests.lib.harness import Cluster
-from tests.lib.wire import http_request, http_response
+from tests.lib.wire import http_request, http_response, websocket_request
 from tests.lib.wire.calls import KV, Caller, rng
 
 
@@ -96,8 +96,8 @@ def test_proxy_at_a_wrong_port(target):
 
 def test_proxy_browsers(target):
     """cors and host-whitelist hold for forwarded requests and for streams that end at the proxy."""
-    listed, none = ["--cors", "http://ours:80"], ["--cors", "none"]
-    for of_member, of_proxy in ((listed, []), ([], listed), (none, []), ([], none)):
+    listed, every, none = ["--cors", "http://ours"], ["--cors", "*"], []
+    for of_member, of_proxy in ((listed, every), (every, listed), (none, every), (every, none)):
         rows = [("Origin: http://ours:80", "200", True), ("Origin: http://ours", "200", True),
                 ("Origin: http://other", "403", False)]
         with Cluster(target, 1, of_member).start() as cluster, \
@@ -119,7 +119,7 @@ def test_proxy_browsers(target):
 
 
 def test_dns_rebinding(target):
-    """A restricted cors holds against a page whose own name leads to the member, or to a proxy before it."""
+    """Unless cors is *, a page is refused whose own name leads to the member, or to a proxy before it."""
     def expect_status(node, headers, status, requests):
         for method, path, body in requests:
             with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1])), 30) as sock:
@@ -134,10 +134,11 @@ def test_dns_rebinding(target):
     writes = [("POST", "/v3/kv/put", {"key": "YQ=="}), ("DELETE", "/v2/keys/a", b"")]
     listed, names = ["--cors=http://ours:80"], ["--enable-v2", "--host-whitelist=*,named"]
     browser = {"Accept-Language": "en"}
-    for of_member, of_proxy in ((listed, []), ([], listed), (["--cors=none"], [])):
+    every = ["--cors=*"]
+    for of_member, of_proxy in ((listed, every), (every, listed), ([], every), ([], []), (["--cors="], [])):
         with Cluster(target, 1, [*of_member, *names]).start() as cluster, Cluster(target, 1, [*of_proxy, *names]) as proxies:
             proxy = before(cluster, proxies).start().members[0]
-            for node in [proxy, *cluster.members] if of_member else [proxy]:
+            for node in [proxy, *cluster.members] if of_member != every else [proxy]:
                 for page in (browser, {"Accept-Language": ""}, browser | {"X-Conclave-Proxy": "1", "Via": "1.1 squid"},
                              browser | {"X-Forwarded-Host": "named"}, {"User-Agent": "Mozilla/5.0 (KHTML, like Gecko) HeadlessChrome"}):
                     expect_status(node, {"Host": "rebound:1", **page}, 421, reads)
@@ -146,13 +147,22 @@ def test_dns_rebinding(target):
                 for client in ({"Host": "any", "User-Agent": "curl/8"}, browser | {"Host": "named"}, browser | {"Host": "[::1]:1"},
                                browser | {"Host": "any", "Sec-Fetch-Mode": "cors"}):
                     expect_status(node, client, 200, reads)
+                for agent, status in ({}, 101), ({"User-Agent": "Mozilla/5.0 Gecko/20100101"}, 421 if listed in (of_member, of_proxy) else 403):
+                    with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1])), 30) as sock:
+                        sock.sendall(websocket_request("/v3/watch", {"Host": "any", "Origin": "http://any", **agent}))
+                        if status == 101 or node is not proxy or of_proxy != every:  # Otherwise only the stream is refused.
+                            expect(f"a WebSocket with {agent}, member {of_member}, proxy {of_proxy}", int(sock.recv(4096).split()[1]), status)
+                if not of_member:
+                    embedded = {"Sec-Fetch-Mode": "no-cors", "Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "script"}
+                    expect_status(node, embedded, 403, reads)
+                    expect_status(node, embedded | {"Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"}, 200, reads)
                 if listed not in (of_member, of_proxy):
                     continue
                 for page in {"Host": "rebound"}, {"X-Forwarded-Host": "rebound"}:
                     expect_status(node, {"Origin": "http://rebound", **page}, 421, writes)
                 for origin, host in ("http://named", "named"), ("http://ours", "any"), ("https://front", "front"):
                     expect_status(node, browser | {"Origin": origin, "Host": host}, 200, reads + writes[:1])
-            if not of_member:
+            if of_member == every:
                 expect_status(cluster.members[0], browser | {"Host": "any"}, 200, reads)
             proxies.stop()
     return "unknown names are refused for browsers only"

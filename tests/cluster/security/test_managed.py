@@ -129,7 +129,7 @@ def test_managed_membership_gate(target):
         for caller, headers, says in ((root, {}, '"users"'), (alice, {}, "permission denied"), (proxy, {}, "user name is empty"),
                                       (alice, {"authorization": root_token}, '"users"'),
                                       (root, {"authorization": alice_token}, "permission denied"),
-                                      (root, {"origin": "https://other.example"}, "user name is empty")):
+                                      (root, {"origin": "https://other.example"}, "foreign Origin")):
             text = post(caller, "user/list", **headers).text
             expect(f"JSON as {caller.name} with {headers}: {text}", says in text, True)
         must(proxy.ctl("--user", "root:secret", *update))
