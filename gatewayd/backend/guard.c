@@ -2,11 +2,13 @@
 #include "gatewayd/backend/guard.h"
 
 #include <stdlib.h>
+#include <string.h>
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/probe.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/v2_auth.h"
 #include "lib/server/request.h"
 #include "lib/util/xmalloc.h"
 
@@ -101,6 +103,32 @@ bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req
 {
     return gw->conf->enable_v2 && gw->conf->enable_v2_explicit &&
            (http_req_tag(req) & (SERVER_PORT_HTTP | SERVER_PORT_CONSOLE)) == SERVER_PORT_HTTP;
+}
+
+const char v2_guests_remedy[] =
+    "revoke the permissions of the role guest with the v2 command `role revoke guest --path '/*' "
+    "--rw`, or create it without any with `role add guest` if it does not exist";
+
+bool v2_guests_have_access(const struct gatewayd *gw)
+{
+    const struct proto_auth_state *auth = backend_auth_state(gw->backend);
+    bool is_wanted = auth->v2_in_use || auth->v2_migrated ||
+                     (gw->conf->enable_v2_explicit && backend_auth_is_off(gw->backend));
+
+    return v2_is_served(gw) && is_wanted && (auth->v2_guests_read || auth->v2_guests_write);
+}
+
+void v2_guests_add_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call)
+{
+    CLEANUP(buf_fini) struct buf none = BUF_INIT, body = BUF_INIT;
+
+    proto_v2_names_begin(&none);
+    proto_v2_auth_change_encode(
+        &body, &(struct proto_v2_auth_change){.op = PROTO_V2_AUTH_PUT_ROLE,
+                                              .name = BYTES_LIT("guest"),
+                                              .set = {buf_bytes(&none), buf_bytes(&none)}});
+    call->body = bytes_of(memcpy(http_req_memory(req, body.len), body.data, body.len), body.len);
+    backend_propose(gw->backend, call, PROTO_KIND_V2_AUTH);
 }
 
 static bool needs_no_user(const struct gatewayd *gw, const struct server_request *r,

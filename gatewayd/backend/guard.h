@@ -1,13 +1,15 @@
 /*
  * The permission check of the /conclave routes. Only the check of the root role needs a quorum. A
  * refusal is text with the status 401 (no valid login), 403 (not permitted) or 503 (stored does not
- * respond, or there is no quorum).
+ * respond, or there is no quorum). The facts about access to the v2 API that several fronts need are
+ * here too.
  */
 #ifndef CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 #define CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 
 #include <stdbool.h>
 
+struct backend_call;
 struct gatewayd;
 struct http_req;
 
@@ -30,5 +32,11 @@ void guard_request(struct gatewayd *gw, struct http_req *req, enum guard guard,
 bool v2_is_served(const struct gatewayd *gw);
 /* Whether the listener of that request has a v2 API even if the cluster was migrated from etcd. */
 bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req);
+/* Whether anonymous clients can use some v2 key at this member without passing v3 authentication. */
+bool v2_guests_have_access(const struct gatewayd *gw);
+extern const char v2_guests_remedy[];
+/* Proposes the role guest without permissions. A role that exists stays as it is. `call->done` gets
+ * OUT_PERMISSION_DENIED if v2 authentication is enabled and the call is not from its root. */
+void v2_guests_add_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call);
 
 #endif

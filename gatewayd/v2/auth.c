@@ -3,6 +3,7 @@
  * the rules (stored/v2/v2_auth.h); here requests are read, and new passwords hashed before they enter the
  * log.
  */
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v2/auth_json.h"
 #include "gatewayd/v2/v2.h"
@@ -208,10 +209,30 @@ void v2_auth_roles_serve(struct v2_call *call)
 
 /* ---- on and off ---- */
 
+static void on_guest_added(struct backend_call *backend, int outcome, struct bytes part,
+                           uint64_t total_bytes)
+{
+    struct v2_call *call = CONTAINER_OF(backend, struct v2_call, backend);
+
+    if (outcome == OUT_OK)
+        change(call, &(struct proto_v2_auth_change){.op = PROTO_V2_AUTH_ENABLE});
+    else if (!v2_is_about_identity(call, outcome))
+        v2_refuse_outcome(call->gw, call->req, outcome);
+}
+
+/* Without a role guest, enabling creates one that may do everything. That must not undo v3 logins. */
 static void serve_switch(struct v2_call *call)
 {
-    change(call, &(struct proto_v2_auth_change){
-                     .op = method_is(call, "PUT") ? PROTO_V2_AUTH_ENABLE : PROTO_V2_AUTH_DISABLE});
+    const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
+    bool enables = method_is(call, "PUT");
+
+    if (enables && auth->enabled && !auth->v2_enabled) {
+        call->backend.done = on_guest_added;
+        v2_guests_add_role(call->gw, call->req, &call->backend);
+        return;
+    }
+    change(call, &(struct proto_v2_auth_change){.op = enables ? PROTO_V2_AUTH_ENABLE
+                                                              : PROTO_V2_AUTH_DISABLE});
 }
 
 void v2_auth_enable_serve(struct v2_call *call)

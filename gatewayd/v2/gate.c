@@ -2,9 +2,12 @@
  * Closes the v2 API while v3 authentication is enabled. v2 has its own users and none by default, so
  * an open v2 API would let anybody fill the quota that both APIs share.
  *
- * The gate is open if enable-v2 is set explicitly or the v2 store is in use; the v2 API's own rules
- * apply then. Otherwise a v3 user may read, and the v3 root user may set up v2 authentication. Nobody
- * may write a key, because that would put the store in use and so open it to everybody.
+ * The gate is open if v2 authentication is enabled, and the v2 API's own rules apply then. Otherwise a v3
+ * user may read, and the v3 root user may set up v2 authentication. Nobody may write a key.
+ *
+ * A cluster may have had v3 logins and anonymous v2 clients before this rule applied to it, in etcd or
+ * in an earlier release. The gate therefore stays open for a used store, until the role guest says
+ * otherwise. `auth enable` of either API creates that role without permissions.
  *
  * A cluster that was migrated from etcd keeps etcd's default, and has a v2 API only where enable-v2 is
  * set explicitly: etcd's directory can hold v2 keys that no client has been able to read for years.
@@ -26,10 +29,8 @@
 enum { REFUSAL_LOG_MS = 60 * 1000 };
 
 static const char closed_text[] =
-    "the v2 API is closed because v3 authentication is enabled and the v2 store is unused: "
-    "use the v3 API, or run the v2 commands `role add guest`, `user add root` and `auth enable`, "
-    "in this order, as the v3 root user. The role guest must have no permissions: anonymous "
-    "clients get them. Without that role, or with enable-v2: true, anybody could write v2 keys";
+    "the v2 API is closed because v3 authentication is enabled: use the v3 API, or run the v2 "
+    "commands `user add root` and `auth enable` as the v3 root user";
 
 static const char migrated_text[] =
     "the v2 API is disabled, as it is by default in etcd, from which this cluster was migrated: "
@@ -37,8 +38,8 @@ static const char migrated_text[] =
 
 static bool is_open(const struct gatewayd *gw)
 {
-    return v2_is_served(gw) &&
-           (gw->conf->enable_v2_explicit || backend_auth_state(gw->backend)->v2_in_use);
+    return v2_guests_have_access(gw) ||
+           (v2_is_served(gw) && backend_auth_state(gw->backend)->v2_enabled);
 }
 
 static bool is_read(const struct v2_call *call)
@@ -97,9 +98,12 @@ static void on_need(struct backend_call *backend, int outcome, struct bytes part
 static void ask_stored(struct v2_call *call)
 {
     static const uint8_t user = PROTO_AUTH_NEED_USER, root = PROTO_AUTH_NEED_ROOT;
+    /* No v3 permission covers v2 keys or users, so only root may read what the store holds. */
+    bool is_for_users = is_read(call) && (call->subject == V2_SUBJECT_CLUSTER ||
+                                          !backend_auth_state(call->gw->backend)->v2_in_use);
 
     call->backend.done = on_need;
-    call->backend.body = bytes_of(is_read(call) ? &user : &root, 1);
+    call->backend.body = bytes_of(is_for_users ? &user : &root, 1);
     backend_read(call->gw->backend, &call->backend, PROTO_READ_AUTH_NEED, !is_read(call));
 }
 
@@ -156,12 +160,8 @@ void v2_gate_auth_changed(struct gatewayd *gw)
     server_audit_needs_user(gw->server, auth->enabled,
                             auth->v2_enabled ? !auth->v2_guests_write
                                              : auth->enabled && !is_open(gw));
-    gw->v2_exposed =
-        auth->enabled && (auth->v2_guests_read || auth->v2_guests_write) && is_open(gw);
+    gw->v2_exposed = auth->enabled && v2_guests_have_access(gw);
     if (gw->v2_exposed && !was_exposed)
-        log_warn("v3 authentication is enabled, but anonymous clients can use v2 keys because %s: "
-                 "%srevoke the permissions of the role guest (`role revoke guest --path '/*' --rw` "
-                 "revokes its default), or set enable-v2: false",
-                 gw->conf->enable_v2_explicit ? "enable-v2 is set" : "the v2 store is in use",
-                 auth->v2_enabled ? "" : "enable v2 authentication and then ");
+        log_warn("v3 authentication is enabled, but anonymous clients can use v2 keys: %s",
+                 v2_guests_remedy);
 }

@@ -3,7 +3,10 @@
  * take a snapshot with the v2 keys. While only v2 authentication is enabled, the call therefore needs
  * a v2 user with the role root, as a snapshot does.
  *
- * The check precedes the proposal, because earlier releases would apply the entry regardless. If v2
+ * Logins must not leave the v2 keys to anonymous clients. Without v2 authentication, the call closes the
+ * v2 API first. It never takes away permissions that the role guest has, but is refused for them.
+ *
+ * The checks precede the proposal, because earlier releases would apply the entry regardless. If v2
  * authentication is enabled in between, the result is that of the opposite order.
  */
 #include <string.h>
@@ -14,6 +17,7 @@
 #include "gatewayd/v3/relay.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/v2_auth.h"
+#include "lib/util/xmalloc.h"
 
 static void ask_is_v2_root(struct grpc_call *call,
                            void (*done)(struct backend_call *backend, int outcome,
@@ -40,6 +44,58 @@ static void fail(struct grpc_call *call, int outcome)
         grpc_fail_outcome(call, outcome);
 }
 
+static bool would_leave_v2_open(const struct grpc_call *call)
+{
+    return !backend_auth_state(call->gw->backend)->enabled && v2_guests_have_access(call->gw);
+}
+
+static void propose(struct grpc_call *call)
+{
+    CLEANUP(freep) char *text = NULL;
+
+    if (!would_leave_v2_open(call)) {
+        grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
+        return;
+    }
+    text = xasprintf("etcdserver: authentication was not enabled, because anonymous clients could "
+                     "still use the v2 API: first %s",
+                     v2_guests_remedy);
+    server_call_end(&call->base, GRPC_FAILED_PRECONDITION, text);
+}
+
+static void on_guests_known(struct backend_call *backend, int outcome, struct bytes part,
+                            uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    if (outcome == OUT_OK)
+        propose(call);
+    else
+        fail(call, outcome);
+}
+
+/* stored announces the new role before the result of a later read. */
+static void on_guest_added(struct backend_call *backend, int outcome, struct bytes part,
+                           uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    if (outcome == OUT_OK)
+        ask_is_v2_root(call, on_guests_known);
+    else
+        fail(call, outcome);
+}
+
+static void close_v2_and_propose(struct grpc_call *call)
+{
+    if (!would_leave_v2_open(call) || backend_auth_state(call->gw->backend)->v2_enabled) {
+        propose(call);
+        return;
+    }
+    call->backend.done = on_guest_added;
+    v2_guests_add_role(call->gw, call->base.request->http, &call->backend);
+}
+
 static void on_v2_user(struct grpc_call *call, int outcome);
 
 static void on_v2_user_checked(struct backend_call *backend, int outcome, struct bytes part,
@@ -53,7 +109,7 @@ static void on_v2_user_checked(struct backend_call *backend, int outcome, struct
     }
     call->backend.identity = BYTES_EMPTY; /* A v2 user means nothing to the entry. */
     if (outcome == OUT_OK)
-        grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
+        propose(call);
     else
         fail(call, outcome);
 }
@@ -78,7 +134,7 @@ static void on_caller_checked(struct backend_call *backend, int outcome, struct 
     if (outcome != OUT_OK && outcome != OUT_PERMISSION_DENIED)
         grpc_fail_outcome(call, outcome);
     else if (outcome == OUT_OK || auth->enabled || is_dormant)
-        grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
+        close_v2_and_propose(call);
     else
         grpc_auth_resolve_v2(call, on_v2_user);
 }

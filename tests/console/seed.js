@@ -1,6 +1,6 @@
 // The cluster that most tests share, with the keys, leases, locks and users of a small production site.
 
-import {Cluster, base64} from './cluster.js';
+import {Cluster, PASSWORD, base64} from './cluster.js';
 
 const json = (value) => JSON.stringify(value, null, 2) + '\n';
 
@@ -77,5 +77,8 @@ export async function startSeededCluster() {
   await cluster.addUser('alice', 'developer', {'/config/': 'READWRITE', '/flags/': 'READWRITE', '/services/': 'READ'});
   await cluster.addUser('viewer', 'config-reader', {'/config/': 'READ'});
   await cluster.enableAuth();
+  // The tests use v2 keys without v2 users, as in a cluster whose logins are older than the role guest.
+  const opened = await fetch(`${cluster.entry.url}/v2/auth/roles/guest`, {method: 'DELETE', headers: {authorization: `Basic ${btoa(`root:${PASSWORD}`)}`}});
+  if (!opened.ok) throw new Error(`the v2 API stays closed: ${await opened.text()}`);
   return cluster;
 }

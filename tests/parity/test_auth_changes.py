@@ -257,6 +257,7 @@ def test_v2_root_during_constant_changes() -> None:
             must("PUT", f"/v2/auth/roles/{name}", {"role": name})
 
         must("PUT", "/v2/auth/users/root", {"user": "root", "password": "pw"})
+        must("PUT", "/v2/auth/roles/guest", {"role": "guest"})
         must("PUT", "/v2/auth/enable")
         metadata = [("authorization", login["Authorization"])]
         with constantly(add_role, add_role, add_role):

@@ -104,12 +104,17 @@ class Round:
     def enable_auth(self):
         calls = [("UserAdd", msg((1, "root"), (2, careless.PASSWORD))), ("UserGrantRole", msg((1, "root"), (2, "root"))),
                  ("UserAdd", msg((1, "crowd"), (4, base64.b64encode(SLOW_HASH.encode())))), ("AuthEnable", b"")]
-        with wire.Http2(self.deployment.members[0].endpoint) as c:
+        endpoint = self.deployment.members[0].endpoint
+        until("a v2 write", lambda: wire.http_call(endpoint, "PUT", "/v2/keys/junk/key", b"value=1")[0] < 300, self.timeout_s)
+        with wire.Http2(endpoint) as c:
             for name, request in calls:
                 def is_done(name=name, request=request):
                     stream = c.call(f"/etcdserverpb.Auth/{name}", request)
                     return stream.code == 0 or "already exists" in stream.text or "user name is empty" in stream.text
                 until(f"{name} succeeds", is_done, self.timeout_s)
+        # The v2 clients stay anonymous, as in a cluster whose logins are older than the role guest.
+        root = {"Authorization": "Basic " + base64.b64encode(f"root:{careless.PASSWORD}".encode()).decode()}
+        until("v2 is open", lambda: wire.http_call(endpoint, "DELETE", "/v2/auth/roles/guest", b"", root)[0] in (200, 404), self.timeout_s)
 
     def status(self, member):
         """The fields of a response header."""

@@ -66,7 +66,8 @@ static void auth_is_off(void)
 {
     struct buf *b = ipc_link_begin(stored.link, PROTO_AUTH_CHANGED, 0);
 
-    proto_auth_state_encode(b, &(struct proto_auth_state){.v2_in_use = true});
+    proto_auth_state_encode(b,
+                            &(struct proto_auth_state){.v2_in_use = true, .v2_guests_write = true});
     ipc_link_end(stored.link);
     WAIT(gw.loop, backend_auth_is_off(gw.backend));
 }

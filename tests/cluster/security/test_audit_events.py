@@ -148,6 +148,7 @@ def test_audit_events(target):
         request(m, "DELETE", "/v2/keys/dir")
         wait_line(m, keys=[{"op": "delete", "key": "/dir"}], result="failed", status=403)
         request(m, "PUT", "/v2/auth/users/root", {"user": "root", "password": "s3cr3t"})
+        request(m, "PUT", "/v2/auth/roles/guest", {"role": "guest"})
         request(m, "PUT", "/v2/auth/enable")
         wait_line(m, route="/v2/auth/enable", result="ok")
         enable_auth(m, "--user=root:s3cr3t")

@@ -134,6 +134,7 @@ def set_up(m):
             c.must(auth("RoleGrantPermission"), msg((1, user), (2, msg((1, 2), (2, user + "/"), (3, user + "0")))))
             c.must(auth("RoleGrantPermission"), msg((1, user), (2, msg((2, "l"), (3, "m")))))
             expect("a v2 user", request(m, "PUT", "/v2/auth/users/" + user, {"user": user, "password": PASSWORD})[0], 201)
+        request(m, "PUT", "/v2/auth/roles/guest", {"role": "guest"})
         expect("v2 auth", request(m, "PUT", "/v2/auth/enable")[0], 200)
     with Caller(m, basic("root:" + PASSWORD)["Authorization"]) as root:
         root.must(auth("AuthEnable"), b"")

@@ -8,6 +8,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import signal
 import socket
@@ -44,7 +45,7 @@ def response(user, member, method, path, body=None):
 def expect_closed(user, member, requests):
     for method, path, body in requests:
         status, text = response(user, member, method, path, body)
-        if status != 401 or "v3 authentication is enabled" not in text or "enable-v2: true" not in text:
+        if status != 401 or "v3 authentication is enabled" not in text:
             raise Failure(f"{method} {path} at {member.name}: {status} {text}")
 
 
@@ -80,7 +81,7 @@ def test_closed_v2_api(target):
         m.wait_log("refused a request from 127.0.0.1")
 
         advice = re.findall("`(.*?)`", response(NOBODY, m, "GET", "keys/")[1])
-        expect("the advice", advice, ["role add guest", "user add root", "auth enable"])
+        expect("the advice", advice, ["user add root", "auth enable"])
         for line in advice:
             check_closed(m)
             must(m, "--username=root:pw", *line.replace("root", "root:pw").split(), ETCDCTL_API="2")
@@ -89,7 +90,7 @@ def test_closed_v2_api(target):
         expect("a guest", NOBODY.ask(m, "PUT", "keys/a", "2"), (401, 110))
         m.expect_not_logged(WARNING)
         must(m, "--username=root:pw", "role", "grant", "guest", "--path=/*", "--rw", ETCDCTL_API="2")
-        until("a warning that fits", lambda: "is in use: revoke the permissions of the role guest" in m.log())
+        until("a warning that fits", lambda: f"{WARNING}: revoke the permissions of the role guest" in m.log())
         proxies.stop()
         cluster.stop()
     return f"{len(READS + KEY_WRITES + OTHER_WRITES)} requests"
@@ -237,30 +238,68 @@ def socket_to(member):
 
 
 @options(not_on_etcd="etcd has no such rule")
-def test_open_v2_api_warns(target):
-    """A store whose only key has expired is in use, also after a restart and a restore."""
-    for flags, reason in ([], "the v2 store is in use"), (["--enable-v2"], "enable-v2 is set"):
+def test_auth_enable_closes_a_used_v2_api(target):
+    """Also after a restart and a restore. The keys stay, for v2's own users."""
+    for flags in [], ["--enable-v2"]:
         with Cluster(target, 1, [*flags, CHEAP_HASHES]).start() as cluster:
             m = cluster.members[0]
-            if not flags:
-                NOBODY.must(m, "PUT", "keys/lock?ttl=1", "1")
+            NOBODY.must(m, "PUT", "keys/kept", "1")
             enable_auth(m)
-            until("the store is empty", lambda m=m: NOBODY.ask(m, "GET", "keys/lock") == (404, 100))
-            until("a warning", lambda m=m, reason=reason: f"{WARNING} because {reason}" in m.log())
-            expect("doctor", doctor_says(m), "warning")
+            check_closed(m)
+            expect_closed(User("ann", "a"), m, [("GET", "keys/kept", None), ("GET", "auth/users", None)])
+            expect("doctor", doctor_says(m), "ok")
             must(m, "--user=root:pw", "snapshot", "save", f"{cluster.dir}/s.db")
             m.kill("stored")
             wait_serving(m)
-            expect("after a restart", response(NOBODY, m, "GET", "members")[0], 200)
+            check_closed(m)
             m.stop()
             shutil.rmtree(m.data_dir)
             must(m, "snapshot", "restore", f"{cluster.dir}/s.db", f"--data-dir={m.data_dir}", f"--name={m.name}",
                  f"--initial-advertise-peer-urls={m.peer_url}", *cluster.way())
             m.launch()
             wait_serving(m)
-            NOBODY.must(m, "PUT", "keys/lock", "2")
+            check_closed(m)
+            ROOT.must(m, "PUT", "auth/users/root", {"user": "root", "password": "pw"})
+            ROOT.must(m, "PUT", "auth/enable")
+            expect("a guest", NOBODY.ask(m, "GET", "keys/kept"), (401, 110))
+            ROOT.must(m, "PUT", "keys/kept?prevValue=1", "2")
+            ROOT.must(m, "DELETE", "auth/enable")
+            check_closed(m)
+            m.expect_not_logged(WARNING)
             cluster.stop()
     return "in use, and set explicitly"
+
+
+@options(not_on_etcd="etcd has no such rule")
+def test_enable_v2_does_not_open_a_cluster_with_logins(target):
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
+        m = cluster.members[0]
+        enable_auth(m)
+        m.stop()
+        cluster.flags = [CHEAP_HASHES, "--enable-v2"]
+        m.launch()
+        wait_serving(m)
+        check_closed(m)
+        cluster.stop()
+    return "it stays closed"
+
+
+@options(not_on_etcd="etcd has no such rule")
+def test_anonymous_v2_clients_beside_older_logins_keep_their_access(target):
+    """Earlier releases and etcd enabled logins without creating the role guest."""
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
+        m = cluster.members[0]
+        NOBODY.must(m, "PUT", "keys/lock", "1")
+        enable_auth(m)
+        ROOT.must(m, "DELETE", "auth/roles/guest")
+        m.wait_log(WARNING)
+        expect("doctor", doctor_says(m), "warning")
+        must(m, "--user=root:pw", "auth", "enable")
+        NOBODY.must(m, "PUT", "keys/lock", "2")
+        must(m, "role", "add", "guest", ETCDCTL_API="2")
+        check_closed(m)
+        cluster.stop()
+    return "until the role guest is added"
 
 
 @options(not_on_etcd="etcd has no such rule")
@@ -364,6 +403,9 @@ def test_snapshot_of_protected_v2_keys(target):
             with urllib.request.urlopen(request, timeout=WAIT_S) as r:
                 blobs = b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in r)
             expect("JSON has the v2 key", b"sesame42" in blobs, True)
+        status, text = ctl(m, "--user=root:v2", "auth", "enable")
+        expect(f"the default role guest is refused: {text}", status != 0 and "could still use the v2 API" in text)
+        must(m, "--username=root:v2", *shlex.split(re.findall("`(.*?)`", text)[0]), ETCDCTL_API="2")
         enable_auth(m, "--user=root:v2")
         saves(m, "root:pw")
         proxies.stop()
@@ -420,6 +462,7 @@ def test_backup_of_protected_v2_keys_without_a_password(target):
         expect("what is left after a stop", os.listdir(run), [])
         cluster.start()
         expect("the token after a restart", until("a token", shared_token), renewed)
+        User("root", "new").must(m, "DELETE", "auth/roles/guest")
         enable_auth(m, "--user=root:new")
         until("v3 authentication removes the token", lambda: not files())
         expect("the token with v3 authentication", status(renewed), 401)

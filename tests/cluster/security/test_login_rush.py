@@ -60,6 +60,7 @@ def slow_cluster(cluster, cost):
     cluster.flags = ["--bcrypt-cost=4"]
     cluster.start()
     NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "pw"})
+    NOBODY.must(m, "PUT", "auth/roles/guest", {"role": "guest"})
     NOBODY.must(m, "PUT", "auth/enable")
     enable_auth(m, "--user=root:pw")
     m.stop()

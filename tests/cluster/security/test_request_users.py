@@ -58,6 +58,7 @@ def test_request_users(target):
     with Cluster(target, 1, DEBUG).start() as cluster, proxy_of(cluster, DEBUG) as proxies:
         m, proxy = cluster.members[0], proxies.members[0]
         NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "v2"})
+        NOBODY.must(m, "PUT", "auth/roles/guest", {"role": "guest"})
         NOBODY.must(m, "PUT", "auth/enable")
         enable_auth(m, "--user=root:v2")
         for nodes in [m], [proxy, m]:

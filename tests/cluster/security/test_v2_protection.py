@@ -19,6 +19,7 @@ OTHER_UID = 65534
 def enable_v2_auth(m: Member) -> None:
     NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "v2"})
     NOBODY.must(m, "PUT", "auth/users/ann", {"user": "ann", "password": "a"})
+    NOBODY.must(m, "PUT", "auth/roles/guest", {"role": "guest"})
     NOBODY.must(m, "PUT", "auth/enable")
 
 
