@@ -170,19 +170,34 @@ static int say_number(char **ret_why, const char *text, const char *wanted)
     return say_expected(ret_why, wanted);
 }
 
-static int check_origins(const char *text, char **ret_why)
+/* A browser omits the default port of an origin, and so may the user. */
+static char *origin_with_port(const char *origin)
 {
-    CLEANUP(freep) char *copy = xstrdup(text);
-    char *rest = copy, *item;
+    const char *colon = strrchr(origin, ':');
+    bool is_https = strncasecmp(origin, "https://", 8) == 0;
 
-    while ((item = strsep(&rest, ",")) != NULL) {
+    if ((!is_https && strncasecmp(origin, "http://", 7) != 0) || strpbrk(colon, "/]") == NULL ||
+        strchr(strchr(origin, ':') + 3, '/') != NULL)
+        return xstrdup(origin);
+    return xasprintf("%s:%d", origin, is_https ? 443 : 80);
+}
+
+static int normalise_origins(const char *text, char **ret_normal, char **ret_why)
+{
+    CLEANUP(freep) char *copy = xstrdup(strcmp(text, HTTP_ORIGINS_NONE) != 0 ? text : "");
+    CLEANUP(url_list_fini) struct url_list origins = {0};
+
+    for (char *rest = copy, *item; (item = strsep(&rest, ", ")) != NULL;) {
+        CLEANUP(freep) char *origin = origin_with_port(item);
         CLEANUP(url_fini) struct url u = {0};
 
-        if (*item == '\0' || strcmp(item, "*") == 0)
+        if (*item == '\0')
             continue;
-        if (url_parse(bytes_str(item), &u, ret_why) < 0)
+        if (strcmp(item, "*") != 0 && url_parse(bytes_str(origin), &u, ret_why) < 0)
             return -EINVAL;
+        url_list_add(&origins, bytes_str(origin));
     }
+    *ret_normal = origins.count != 0 ? url_list_join(&origins) : xstrdup(HTTP_ORIGINS_NONE);
     return 0;
 }
 
@@ -341,9 +356,7 @@ static int normalise(const struct setting_def *d, const char *text, char **ret_n
         }
         break;
     case SETTING_ORIGINS:
-        if (strcmp(text, HTTP_ORIGINS_NONE) != 0 && check_origins(text, ret_why) < 0)
-            return -EINVAL;
-        break;
+        return normalise_origins(text, ret_normal, ret_why);
     case SETTING_GATES:
         if (check_gates(text, ret_why) < 0)
             return -EINVAL;
