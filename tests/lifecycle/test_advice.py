@@ -42,8 +42,7 @@ ELSEWHERE = {
     "Once that is corrected": "hosts/upgrade/static/earlier-revision-is-upgraded",
     "conclavectl member list; conclavectl member remove ID": "hosts/life/member-is-purged-and-rejoins",
     "run conclave restore again": "cluster/storage/backups/restore-command",
-    "run the v2 commands `role add guest`": "cluster/security/closed/closed-v2-api",
-    "`cors: []` refuses them": "cluster/operations/appliance/origins",
+    "run the v2 commands `user add root`": "cluster/security/closed/closed-v2-api",
     "use member remove and member add": "cluster/consensus/standby/standby-by-hand",
     "`member add` has not been run for it": "cluster/consensus/name-waits/join-names-the-differing-members",
     "add each new host with `member add`": "cluster/consensus/member-lists/block-longer-list-makes-no-second-cluster",
@@ -621,10 +620,11 @@ def test_anonymous_v2_access(s):
     m, = s.bootstrap(1, **{"enable-v2": "true"})
     v2 = {"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": m.client_url}
     succeed(m.ctl("user", "add", f"root:{PASSWORD}"))
-    succeed(m.ctl("auth", "enable"))
-    line = s.line(m, "enable v2 authentication and then")
     root = f"conclavectl --username=root:{PASSWORD}"
-    shell(m, f"conclavectl set open yes; {root} user add root:{PASSWORD}; {root} auth enable; {root} {commands(line)[0]}", v2)
+    shell(m, f"conclavectl set open yes; conclavectl user add root:{PASSWORD}; conclavectl auth enable", v2)
+    refusal = m.ctl(f"--user=root:{PASSWORD}", "auth", "enable")
+    shell(m, f"{root} {commands(s.note(refusal.stdout))[0]}", v2)
+    succeed(m.ctl(f"--user=root:{PASSWORD}", "auth", "enable"))
     expect("anonymous clients are refused", "Insufficient credentials" in shell(m, "! conclavectl get open", v2), True)
 
 

@@ -151,12 +151,11 @@ def check_origins(address):
 def test_origins(target):
     with Cluster(target, 1).start() as cluster:
         m = cluster.members[0]
-        expect("etcd's default", status_for(m.address, Origin="http://evil.example"), 200)
-        until("the log warns", lambda: "`cors: []` refuses them" in m.log())
-        m.stop()
-        cluster.flags = ["--cors=none"]
-        cluster.start()
         check_origins(m.address)
+        m.stop()
+        cluster.flags = ["--cors=*"]
+        cluster.start()
+        expect("an explicit *", status_for(m.address, Origin="http://evil.example"), 200)
         cluster.stop()
     return "foreign pages are refused"
 

@@ -16,6 +16,7 @@ from tests.cluster.shared.gateway import ETCD, proxy as grpc_proxy
 from tests.cluster.shared.limits import USED, hits, settles
 from tests.cluster.shared.proxy import ELECTION, LOCK, ask, before, endpoints, queue_up, watchers
 from tests.cluster.shared.snapshots import ctl, run
+from tests.cluster.shared.v2 import ROOT
 from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, last_change
 from tests.lib import Failure, Skip, expect, options, throughout, until
 from tests.lib.harness import Cluster, Target, pb
@@ -370,7 +371,9 @@ def rolled_back(target, keeps_id, with_auth):
         member, backup = cluster.members[0], os.path.join(cluster.dir, "backup")
         ask(proxy, "/v3/kv/put", "POST", b'{"key":"YQ=="}')  # an empty store would count as a wiped host
         if with_auth:
+            ask(proxy, "/v2/keys/other?value=1", "PUT")
             enable_auth(proxy)
+            ROOT.must(member, "DELETE", "auth/roles/guest")  # The v2 wait is anonymous.
         if keeps_id:
             member.stop()
             shutil.copytree(member.data_dir, backup, ignore=shutil.ignore_patterns("*.sock"))
