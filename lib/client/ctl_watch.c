@@ -1,4 +1,12 @@
-/* See ctl_watch.h. */
+/*
+ * See ctl_watch.h.
+ *
+ * The last revision of a quiet key is soon compacted, and no watch could resume there. So this polls
+ * for progress, and keeps the responses to itself.
+ *
+ * Older releases of etcd report progress regardless of undelivered events. They are recognized by
+ * their response to a progress request on a stream that has no watch yet, and are not polled.
+ */
 #include "lib/client/ctl_watch.h"
 
 #include <stdlib.h>
@@ -8,16 +16,18 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { AGAIN_MS = 200, LOGINS_MAX = 10 };
+enum { AGAIN_MS = 200, POLL_MS = 1000, LOGINS_MAX = 10, NO_WATCH_ID = -1 };
 
 struct ctl_watch {
     struct loop *loop;
     struct grpc_channel *client;
     struct ctl_watch_args args;
     struct grpc_rpc *call;
-    struct loop_timer *timer;
-    int64_t next_revision; /* 0: not known yet */
-    unsigned logins;       /* since the watch was last accepted */
+    struct loop_timer *timer, *poll;
+    int64_t next_revision;                   /* 0: not known yet */
+    unsigned logins;                         /* since the watch was last accepted */
+    unsigned owed_progress;                  /* responses that the owner has requested */
+    bool is_created, is_progress_unreliable; /* on this stream */
     bool ended, in_callback, freed;
 };
 
@@ -44,6 +54,39 @@ static void note_revision(struct ctl_watch *w, const Etcdserverpb__WatchResponse
         w->next_revision = MAX(w->next_revision, header + 1);
 }
 
+static void send_progress_request(struct ctl_watch *w)
+{
+    Etcdserverpb__WatchRequest request = ETCDSERVERPB__WATCH_REQUEST__INIT;
+    Etcdserverpb__WatchProgressRequest progress = ETCDSERVERPB__WATCH_PROGRESS_REQUEST__INIT;
+
+    request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_PROGRESS_REQUEST;
+    request.progress_request = &progress;
+    grpc_rpc_send(w->call, &request.base);
+}
+
+static void poll_progress(void *user)
+{
+    struct ctl_watch *w = user;
+
+    if (w->call != NULL && w->is_created && !w->is_progress_unreliable && !w->ended)
+        send_progress_request(w);
+}
+
+/* Returns false if the owner has not requested this response. */
+static bool take_progress(struct ctl_watch *w, const Etcdserverpb__WatchResponse *r)
+{
+    if (!w->is_created) {
+        w->is_progress_unreliable = true;
+        return false;
+    }
+    if (!w->is_progress_unreliable)
+        note_revision(w, r);
+    if (w->owed_progress == 0)
+        return false;
+    w->owed_progress--;
+    return true;
+}
+
 static bool login_helps(struct ctl_watch *w, const char *error)
 {
     return w->logins++ < LOGINS_MAX && grpc_channel_expire_token(w->client, error);
@@ -54,6 +97,7 @@ static void on_message(void *user, struct bytes message)
     struct ctl_watch *w = user;
     Etcdserverpb__WatchResponse *r =
         etcdserverpb__watch_response__unpack(NULL, message.len, message.data);
+    bool is_for_owner;
 
     if (r == NULL)
         return;
@@ -64,9 +108,15 @@ static void on_message(void *user, struct bytes message)
         loop_timer_start(w->timer, AGAIN_MS, 0);
         return;
     }
-    w->logins = 0;
-    note_revision(w, r);
-    if ((!r->created || r->canceled) && !w->ended) {
+    if (r->watch_id == NO_WATCH_ID && !r->created && !r->canceled) {
+        is_for_owner = take_progress(w, r);
+    } else {
+        w->logins = 0;
+        w->is_created = true;
+        note_revision(w, r);
+        is_for_owner = !r->created || r->canceled;
+    }
+    if (is_for_owner && !w->ended) {
         w->in_callback = true;
         w->args.on_response(w->args.user, r);
         w->in_callback = false;
@@ -115,11 +165,13 @@ static void watch_create(void *user)
     request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
     request.create_request = &create;
     w->call = grpc_rpc_start(w->client, &(struct grpc_rpc_args){.method = &etcd_method_watch,
-                                                                .request = &request.base,
                                                                 .stream = true,
                                                                 .require_leader = true,
                                                                 .handler = &handler,
                                                                 .user = w});
+    w->is_created = w->is_progress_unreliable = false;
+    send_progress_request(w);
+    grpc_rpc_send(w->call, &request.base);
 }
 
 struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
@@ -132,6 +184,8 @@ struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
     w->args = *args;
     w->next_revision = args->revision;
     w->timer = loop_timer_new(loop, "watch", watch_create, w);
+    w->poll = loop_timer_new(loop, "watch progress", poll_progress, w);
+    loop_timer_start(w->poll, POLL_MS, POLL_MS);
     watch_create(w);
     return w;
 }
@@ -146,17 +200,14 @@ void ctl_watch_free(struct ctl_watch *w)
     }
     grpc_rpc_free(w->call);
     loop_timer_free(w->timer);
+    loop_timer_free(w->poll);
     free(w);
 }
 
 void ctl_watch_request_progress(struct ctl_watch *w)
 {
-    Etcdserverpb__WatchRequest request = ETCDSERVERPB__WATCH_REQUEST__INIT;
-    Etcdserverpb__WatchProgressRequest progress = ETCDSERVERPB__WATCH_PROGRESS_REQUEST__INIT;
-
     if (w->call == NULL)
         return;
-    request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_PROGRESS_REQUEST;
-    request.progress_request = &progress;
-    grpc_rpc_send(w->call, &request.base);
+    w->owed_progress++;
+    send_progress_request(w);
 }
