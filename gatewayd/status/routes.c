@@ -17,8 +17,10 @@
 #include "gatewayd/status/metrics.h"
 #include "gatewayd/backend/probe.h"
 #include "gatewayd/status/scrapers.h"
+#include "gatewayd/status/ticket.h"
 #include "gatewayd/status/view.h"
 #include "lib/http/http_path.h"
+#include "lib/proto/ticket.h"
 #include "lib/server/passive.h"
 #include "lib/util/macros.h"
 
@@ -53,6 +55,7 @@ static const struct route routes[] = {
     {"/conclave/activity", false, false, "GET", activity_serve, GUARD_ROOT},
     {"/conclave/space", false, false, "GET", activity_serve_space, GUARD_ROOT},
     {SERVER_LOGOUT_PATH, false, false, "POST", logout_serve, GUARD_NONE},
+    {TICKET_PATH, false, false, "POST", ticket_serve, GUARD_NONE},
 };
 
 static const struct route *find_route(const struct http_req *req)

@@ -15,6 +15,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/ticket.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 
@@ -35,6 +36,23 @@ static const char *common_name_of(const struct grpc_call *call)
     return server_request_connection_user(r);
 }
 
+/* A ticket counts only for what an open stream or a waiting lock does: it changes no key. */
+static struct bytes ticket_of(const struct grpc_call *call)
+{
+    const struct etcd_method *m = call->base.method;
+    struct bytes ticket;
+
+    if (m != &etcd_method_watch && m != &etcd_method_observe && m != &etcd_method_txn &&
+        m != &etcd_method_lease_keep_alive)
+        return BYTES_EMPTY;
+    ticket = http_req_header(call->base.request->http, TICKET_FIELD);
+    if (ticket.len == 0 || !bytes_eq(ticket_token(ticket), call->base.token) ||
+        (m == &etcd_method_watch && !call->auth_is_passive) ||
+        (m == &etcd_method_txn && !etcd_request_reads(m, call->base.message)))
+        return BYTES_EMPTY;
+    return ticket;
+}
+
 /* False: the caller shows nothing. A token goes before a certificate. */
 static bool claim_of(const struct grpc_call *call, struct proto_auth_claim *ret)
 {
@@ -42,9 +60,16 @@ static bool claim_of(const struct grpc_call *call, struct proto_auth_claim *ret)
     const char *name;
 
     if (token.data != NULL) {
+        struct bytes ticket = ticket_of(call);
+
         *ret = auth_token_claim(call->base.request, token);
         if (call->auth_is_passive)
             ret->type = PROTO_AUTH_CLAIM_PASSIVE_TOKEN;
+        if (ticket.len != 0)
+            *ret = (struct proto_auth_claim){ret->type == PROTO_AUTH_CLAIM_TOKEN
+                                                 ? PROTO_AUTH_CLAIM_TICKET
+                                                 : PROTO_AUTH_CLAIM_PASSIVE_TICKET,
+                                             ticket};
         return true;
     }
     name = common_name_of(call);
@@ -277,7 +302,7 @@ static void doubt_admission(struct grpc_call *call)
 
 bool grpc_auth_outlasts_changes(const struct grpc_call *call)
 {
-    return call->base.token.data == NULL || has_simple_token(call);
+    return call->base.token.data == NULL || has_simple_token(call) || ticket_of(call).len != 0;
 }
 
 /* After UNAVAILABLE, etcd's Go client logs in and resumes its watches. It gives up a canceled one. */

@@ -138,7 +138,7 @@ int proto_auth_claim_decode(struct bytes body, struct proto_auth_claim *ret)
     struct wire_reader r = wire_reader(body);
 
     ret->type = (enum proto_auth_claim_type)get_enum(&r, PROTO_AUTH_CLAIM_TOKEN,
-                                                     PROTO_AUTH_CLAIM_PASSIVE_TOKEN);
+                                                     PROTO_AUTH_CLAIM_NEW_TICKET);
     ret->value = wire_rest(&r);
     return wire_reader_done(&r);
 }

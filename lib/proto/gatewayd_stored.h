@@ -139,6 +139,12 @@ enum proto_auth_claim_type {
     PROTO_AUTH_CLAIM_V2_COMMON_NAME = 4, /* a name that no user has is nobody's: an empty stamp */
     PROTO_AUTH_CLAIM_PASSWORD = 5,       /* "name:password" of a v3 user */
     PROTO_AUTH_CLAIM_PASSIVE_TOKEN = 6,  /* a token, which this does not keep from expiring */
+    /* ticket.h */
+    PROTO_AUTH_CLAIM_TICKET = 7,
+    PROTO_AUTH_CLAIM_PASSIVE_TICKET = 8,
+    /* A token. The answer has the signature of its ticket in place of a stamp, and `valid_ms` says
+     * how often the ticket must be shown. */
+    PROTO_AUTH_CLAIM_NEW_TICKET = 9,
 };
 struct proto_auth_claim {
     enum proto_auth_claim_type type;

@@ -11,6 +11,7 @@
 #include "proxyd/forward/forward_headers.h"
 #include "proxyd/forward/namespace.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/streams/ticket_holder.h"
 
 struct local_call {
     struct proxyd *p;
@@ -19,6 +20,7 @@ struct local_call {
     void *state;
     const struct shape *request_shape, *response_shape; /* NULL: keys pass as they are */
     struct caller caller;
+    struct ticket_holder *ticket;
     struct list link; /* in the proxy's local_calls */
 };
 
@@ -127,6 +129,12 @@ const struct caller *local_call_caller(const struct local_call *call)
     return &call->caller;
 }
 
+void local_call_outlive_token(struct local_call *call)
+{
+    if (call->ticket == NULL)
+        call->ticket = ticket_holder_new(call->p, &call->caller);
+}
+
 struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
                                   const struct local_service *service)
 {
@@ -164,6 +172,7 @@ void local_call_free(struct local_call *call)
         return;
     list_remove(&call->link);
     call->service->close(call->state);
+    ticket_holder_free(call->ticket);
     caller_fini(&call->caller);
     free(call);
 }

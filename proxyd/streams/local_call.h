@@ -40,6 +40,8 @@ void local_calls_end(struct proxyd *p, const char *field, const char *text);
 /* ---- for the service; sending does nothing once the call has ended ---- */
 
 const struct caller *local_call_caller(const struct local_call *call);
+/* From now on, the caller gets and keeps a ticket. Further calls do nothing. */
+void local_call_outlive_token(struct local_call *call);
 void local_call_send(struct local_call *call, struct bytes message); /* ends a unary call */
 /* Sends one message made of `head` and `rest`. gRPC clients share the memory of `rest`. */
 void local_call_send_shared(struct local_call *call, struct bytes head, struct shared_bytes *rest);

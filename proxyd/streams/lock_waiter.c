@@ -5,7 +5,8 @@
  *                        +-> answered
  *   the client leaves before the answer -> WITHDRAW
  *
- * Every step needs the client's token, so a waiter keeps that in use while it waits.
+ * WITHDRAW needs a valid token, so a waiter keeps that in use while it waits. A JWT expires anyway,
+ * and the waiter then looks and watches with its ticket.
  */
 #include "proxyd/streams/lock_waiter.h"
 
@@ -29,6 +30,7 @@
 #include "proxyd/upstream/own_call.h"
 #include "proxyd/upstream/peek.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/streams/ticket_holder.h"
 #include "proxyd/streams/watch_groups.h"
 #include "proxyd/streams/watch_message.h"
 
@@ -46,6 +48,7 @@ struct lock_waiter {
     struct local_call *client; /* NULL: it has left */
     struct list leaving;       /* in p->leaving, from then on */
     struct caller caller;
+    struct ticket_holder *ticket;
     bool is_campaign;
     struct buf name, key, value;
     struct buf entered_header;
@@ -70,6 +73,7 @@ static void lock_waiter_free(struct lock_waiter *c)
     loop_timer_free(c->timer);
     own_call_forget(c->renewal);
     loop_timer_free(c->renew_timer);
+    ticket_holder_free(c->ticket);
     caller_fini(&c->caller);
     buf_fini(&c->name);
     buf_fini(&c->key);
@@ -215,11 +219,14 @@ static void watch_ahead(struct lock_waiter *c, struct bytes kv, int64_t revision
                                               .failed = on_watch_failed};
     CLEANUP(buf_fini) struct buf spec = BUF_INIT;
 
+    if (c->ticket == NULL)
+        c->ticket = ticket_holder_new(c->p, &c->caller);
     if (c->feed == NULL)
         c->feed = watch_feed_new(
             &(struct watch_feed_args){.p = c->p,
                                       .caller = &c->caller,
                                       .feed_count = watch_groups_feed_count(c->p->watches),
+                                      .is_own = true,
                                       .lost = on_member_lost,
                                       .user = c});
     pb_put_bytes(&spec, PB_WATCH_CREATE_REQUEST__KEY, peek_field(kv, PB_KEY_VALUE__KEY));

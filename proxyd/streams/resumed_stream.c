@@ -63,6 +63,8 @@ static void on_answer(void *user, struct bytes answer)
         s->answered_bytes +=
             GRPC_PREFIX_BYTES + grpc_frame_len(s->requests.data + s->answered_bytes);
     }
+    if (s->state_of == NULL && !s->half_closed) /* Some clients open a stream for each renewal. */
+        local_call_outlive_token(s->client);
     local_call_send(s->client, answer);
 }
 
@@ -212,6 +214,7 @@ static struct bytes leader_of(struct bytes answer)
 
 static void *open_observe(struct proxyd *p, struct local_call *client)
 {
+    local_call_outlive_token(client);
     return stream_new(p, client, etcd_method_observe.path, leader_of);
 }
 

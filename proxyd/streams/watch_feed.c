@@ -87,6 +87,7 @@ struct watch_feed {
     struct loop_timer *retry, *poll;
     uint64_t served_ms, behind_since_ms, requested_ms;
     bool is_progress_requested, is_progress_wanted;
+    bool has_sent_ticket;                       /* on this stream */
     bool has_responded, is_progress_unreliable; /* the member, on this stream */
 };
 
@@ -234,6 +235,12 @@ static void fail_all(struct watch_feed *f, int code, struct bytes text)
 
 /* ---- responses ---- */
 
+/* A ticket is a header field, so one that came later needs a new stream. */
+static bool lacks_ticket(const struct watch_feed *f)
+{
+    return f->args.caller->ticket != NULL && !f->has_sent_ticket;
+}
+
 static void advance(struct feed_watch *w, int64_t delivered, int64_t seen)
 {
     w->at.next = MAX(w->at.next, delivered + 1);
@@ -262,7 +269,7 @@ static bool check_resumed(struct feed_watch *w, const struct watch_response *r)
         if (!r->canceled)
             send_cancel(w);
         end_restored(w, r->header);
-    } else if (is_behind) {
+    } else if (is_behind || (r->canceled && lacks_ticket(f))) {
         reset_stream(f);
     } else if (r->canceled) {
         /* UNAVAILABLE makes Go's client log in again and resume all watches of the stream. */
@@ -314,6 +321,10 @@ static void take_created(struct watch_feed *f, const struct watch_response *r)
     is_new = !w->at.is_created;
     if (!is_new && !check_resumed(w, r))
         return;
+    if (r->canceled && f->args.is_own && lacks_ticket(f)) {
+        reset_stream(f);
+        return;
+    }
     if (r->canceled) {
         end_watch(w, r);
         return;
@@ -487,6 +498,7 @@ static bool open_stream(struct watch_feed *f)
     buf_clear(&f->in);
     f->held_bytes = 0;
     f->has_responded = f->is_progress_unreliable = false;
+    f->has_sent_ticket = f->args.caller->ticket != NULL;
     f->at = members_next(f->args.p->members, &f->tried);
     if (f->at != NULL)
         f->call = grpc_call_start(endpoint_client_for(f->at, TRAFFIC_WAIT),
@@ -576,7 +588,7 @@ static void send_creates(struct watch_feed *f)
         list_push_back(&f->sent, list_pop_front(&f->queued));
         f->sent_count++;
         watch_create_put(&requests, bytes_of(w->spec, w->spec_len), w->id, w->from,
-                         w->at.is_created);
+                         w->at.is_created || f->args.is_own);
     }
     if (requests.len != 0)
         http_call_data(f->call, buf_bytes(&requests));

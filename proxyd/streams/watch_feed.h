@@ -53,6 +53,7 @@ struct watch_feed_args {
     struct proxyd *p;
     const struct caller *caller; /* borrowed */
     size_t *feed_count;          /* shared by all feeds, which poll less often if they are many */
+    bool is_own;                 /* The watches are steps of the proxy, which a ticket permits. */
     /* These may be NULL. While is_paused, the member may send at most one flow-control window. */
     bool (*is_paused)(void *user);
     void (*progress)(void *user, const struct watch_response *r); /* covers all live watches */

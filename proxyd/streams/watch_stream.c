@@ -588,6 +588,7 @@ static void *stream_new(struct proxyd *p, struct local_call *client)
 
     s->p = p;
     s->client = client;
+    local_call_outlive_token(client);
     list_init(&s->watches);
     list_init(&s->parked);
     s->progress_timer = loop_timer_new(p->loop, "watch progress", on_progress_timer, s);

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "lib/api/errors.h"
+#include "lib/proto/ticket.h"
 #include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/server/passive.h"
@@ -33,7 +34,7 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
 {
     static const struct caller nobody;
     const struct caller *caller = args->caller != NULL ? args->caller : &nobody;
-    struct http_header headers[12] = {
+    struct http_header headers[13] = {
         HTTP_HEADER("content-type", "application/grpc"),
         HTTP_HEADER("te", "trailers"),
         /* With this header, members do not take the name in the proxy's certificate for a user. */
@@ -46,6 +47,8 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
 
     if (caller->token != NULL)
         headers[count++] = (struct http_header){BYTES_LIT("token"), bytes_str(caller->token)};
+    if (caller->token != NULL && caller->ticket != NULL)
+        headers[count++] = (struct http_header){BYTES_LIT(TICKET_FIELD), bytes_str(caller->ticket)};
     if (caller->forwarded_for != NULL)
         headers[count++] = (struct http_header){BYTES_LIT(SERVER_FORWARDED_FIELD),
                                                 bytes_str(caller->forwarded_for)};

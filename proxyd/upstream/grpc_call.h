@@ -14,6 +14,7 @@ struct server_request;
 struct caller {
     char *token;         /* owned; NULL: not sent */
     char *forwarded_for; /* likewise */
+    const char *ticket;  /* borrowed from a ticket_holder, and NULL in a copy */
     uint32_t connection; /* server_request_connection_hash; 0: not sent */
     const char *console; /* forward_console_of */
     bool requires_leader;

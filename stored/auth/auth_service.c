@@ -18,6 +18,7 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/ticket.h"
 #include "lib/util/buf.h"
 #include "lib/util/hash/crc32c.h"
 #include "lib/util/containers/list.h"
@@ -52,7 +53,7 @@ static const char nobodys_hash[] =
 
 /* ---- requests ---- */
 
-static void on_token_decided(void *user, struct stored_gateway *gw, uint64_t id, int outcome,
+static void on_token_decided(void *user, const struct token_lookup *l, int outcome,
                              struct bytes name, uint64_t valid_ms)
 {
     struct stored_auth *auth = user;
@@ -60,28 +61,58 @@ static void on_token_decided(void *user, struct stored_gateway *gw, uint64_t id,
     buf_clear(auth->args.scratch);
     if (outcome == OUT_OK && name.len == 0)
         stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, valid_ms);
+    else if (outcome == OUT_OK && l->wants_ticket)
+        stored_auth_put_ticket(auth, l->token.digest, valid_ms);
     else if (outcome == OUT_OK)
         outcome = stored_auth_vouch(
             auth,
             &(struct auth_identity){.name = name, .revision = kv_auth_store(kv_of(auth))->revision},
             valid_ms);
-    stored_gateway_send_result(gw, id, outcome, buf_bytes(auth->args.scratch));
+    stored_gateway_send_result(l->gw, l->id, outcome, buf_bytes(auth->args.scratch));
 }
 
-static bool is_token(const struct proto_auth_claim *claim)
+static bool is_ticket(const struct proto_auth_claim *claim)
 {
-    return claim->type == PROTO_AUTH_CLAIM_TOKEN || claim->type == PROTO_AUTH_CLAIM_PASSIVE_TOKEN;
+    return claim->type == PROTO_AUTH_CLAIM_TICKET || claim->type == PROTO_AUTH_CLAIM_PASSIVE_TICKET;
+}
+
+static bool has_token(const struct proto_auth_claim *claim)
+{
+    return claim->type == PROTO_AUTH_CLAIM_TOKEN || claim->type == PROTO_AUTH_CLAIM_PASSIVE_TOKEN ||
+           claim->type == PROTO_AUTH_CLAIM_NEW_TICKET || is_ticket(claim);
+}
+
+static struct bytes token_of(const struct proto_auth_claim *claim)
+{
+    return is_ticket(claim) ? ticket_token(claim->value) : claim->value;
 }
 
 static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
                       const struct proto_auth_claim *claim)
 {
+    struct token_lookup l = {
+        .gw = gw,
+        .id = id,
+        .is_use = claim->type == PROTO_AUTH_CLAIM_TOKEN || claim->type == PROTO_AUTH_CLAIM_TICKET,
+        .has_ticket = is_ticket(claim),
+        .wants_ticket = claim->type == PROTO_AUTH_CLAIM_NEW_TICKET,
+    };
+    struct stored_auth_job *job;
+
     if (auth->jwt != NULL)
-        return stored_auth_job_submit(auth,
-                                      stored_auth_job_new(auth, gw, id, JOB_JWT, claim->value));
-    token_service_look_up(auth->simple, gw, id, claim->value,
-                          claim->type == PROTO_AUTH_CLAIM_TOKEN);
-    return -EINPROGRESS;
+        sha256_of(token_of(claim), l.token.digest);
+    else if (!auth_token_id_of(token_of(claim), &l.token))
+        return OUT_INVALID_AUTH_TOKEN;
+    if (l.has_ticket && !stored_auth_has_signed(auth, l.token.digest, claim->value))
+        return OUT_INVALID_AUTH_TOKEN;
+    if (auth->jwt == NULL) {
+        token_service_look_up(auth->simple, &l);
+        return -EINPROGRESS;
+    }
+    job = stored_auth_job_new(auth, gw, id, JOB_JWT, token_of(claim));
+    job->has_ticket = l.has_ticket;
+    job->wants_ticket = l.wants_ticket;
+    return stored_auth_job_submit(auth, job);
 }
 
 /* Returns NULL if there is no such user, or it has no password. */
@@ -154,7 +185,7 @@ static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, ui
         stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
         return OUT_OK;
     }
-    if (is_token(&claim))
+    if (has_token(&claim))
         return read_token(auth, gw, id, &claim);
     if (claim.type == PROTO_AUTH_CLAIM_PASSWORD)
         return read_password(auth, gw, id, JOB_PASSWORD, claim.value);
@@ -241,8 +272,8 @@ bool stored_auth_needs_barrier(struct stored_auth *auth, const struct proto_read
     uint64_t index;
 
     if (m->kind != PROTO_READ_AUTH_IDENTITY || auth->jwt != NULL || kv_of(auth) == NULL ||
-        proto_auth_claim_decode(m->body, &claim) != 0 || !is_token(&claim) ||
-        !auth_token_index(claim.value, &index))
+        proto_auth_claim_decode(m->body, &claim) != 0 || !has_token(&claim) ||
+        !auth_token_index(token_of(&claim), &index))
         return false;
     return index > kv_applied_index(kv_of(auth));
 }

@@ -41,13 +41,14 @@ struct stored_auth_job {
     uint32_t
         claim; /* a hash of the name that came with a password, whether that user exists or not */
     uint64_t generation, request_id;
-    struct buf secret;    /* password or token */
-    struct buf hash;      /* of the password; the result of JOB_HASH */
-    struct buf name;      /* of the user */
-    struct buf token;     /* JOB_LOGIN: the JWT made */
-    uint64_t revision;    /* of auth: when the hash was looked up, or of the JWT */
-    uint64_t expires_s;   /* JOB_JWT */
-    uint64_t password_id; /* JOB_JWT */
+    struct buf secret;             /* password or token */
+    struct buf hash;               /* of the password; the result of JOB_HASH */
+    struct buf name;               /* of the user */
+    struct buf token;              /* JOB_LOGIN: the JWT made */
+    uint64_t revision;             /* of auth: when the hash was looked up, or of the JWT */
+    uint64_t expires_s;            /* JOB_JWT */
+    uint64_t password_id;          /* JOB_JWT */
+    bool has_ticket, wants_ticket; /* JOB_JWT */
     uint64_t now_s, queued_ms;
     int outcome;
 };
@@ -84,6 +85,9 @@ void stored_auth_put_identity(struct buf *out, struct bytes stamp, uint64_t vali
 int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *identity,
                       uint64_t valid_ms);
 int stored_auth_vouch_v2(struct stored_auth *auth, struct bytes user);
+/* `digest` stands for the token: that of a simple token's letters, or of a whole JWT. */
+void stored_auth_put_ticket(struct stored_auth *auth, const uint8_t *digest, uint64_t interval_ms);
+bool stored_auth_has_signed(struct stored_auth *auth, const uint8_t *digest, struct bytes ticket);
 void stored_auth_answer(struct stored_auth *auth, const struct stored_auth_job *job);
 
 #endif

@@ -1,16 +1,19 @@
 /*
  * Turns the result of a finished job (auth_service_jobs.c) into the response to its caller: a
- * signed identity, a new token, or an error.
+ * signed identity, a new token, a ticket, or an error.
  */
 #include "stored/auth/auth_service_internal.h"
 
+#include <openssl/crypto.h>
 #include <openssl/rand.h>
 
 #include "lib/auth/auth_jwt.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/ticket.h"
 #include "lib/util/buf.h"
 #include "lib/util/clock.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/macros.h"
 #include "stored/auth_store/auth_check.h"
 #include "stored/auth_store/auth_store.h"
@@ -22,6 +25,8 @@
 #include "stored/turn/turn.h"
 #include "stored/v2/v2_auth.h"
 #include "stored/v2/v2_store.h"
+
+enum { TICKET_INTERVAL_MS_MAX = 3600 * 1000 };
 
 void stored_auth_put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms)
 {
@@ -40,6 +45,40 @@ int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *iden
     if (outcome == OUT_OK)
         stored_auth_put_identity(auth->args.scratch, buf_bytes(&stamp), valid_ms);
     return outcome;
+}
+
+/* The key also signs stamps, none of which begins with a letter. */
+static void sign_ticket(const struct auth_store *a, const uint8_t *digest, struct buf *out)
+{
+    uint8_t text[1 + SHA256_BYTES] = {'T'}, mac[SHA256_BYTES];
+
+    memcpy(text + 1, digest, SHA256_BYTES);
+    sha256_hmac(bytes_of(a->key, sizeof(a->key)), bytes_of(text, sizeof(text)), mac);
+    for (size_t i = 0; i < TICKET_SIGNATURE_CHARS / 2; i++)
+        buf_appendf(out, "%02x", mac[i]);
+}
+
+/* Puts the answer to PROTO_AUTH_CLAIM_NEW_TICKET into the scratch buffer. */
+void stored_auth_put_ticket(struct stored_auth *auth, const uint8_t *digest, uint64_t interval_ms)
+{
+    CLEANUP(buf_fini) struct buf signature = BUF_INIT;
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+
+    if (a->has_key)
+        sign_ticket(a, digest, &signature);
+    stored_auth_put_identity(auth->args.scratch, buf_bytes(&signature),
+                             MIN(interval_ms, (uint64_t)TICKET_INTERVAL_MS_MAX));
+}
+
+bool stored_auth_has_signed(struct stored_auth *auth, const uint8_t *digest, struct bytes ticket)
+{
+    CLEANUP(buf_fini) struct buf signature = BUF_INIT;
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+
+    if (!a->has_key || ticket.len < TICKET_SIGNATURE_CHARS)
+        return false;
+    sign_ticket(a, digest, &signature);
+    return CRYPTO_memcmp(signature.data, ticket.data, signature.len) == 0;
 }
 
 /* Whether the JWT was issued for its user's current password (tokens.md). auth_check refuses a user
@@ -63,6 +102,29 @@ static int check_jwt_password(const struct auth_store *a, const struct stored_au
                : OUT_INVALID_AUTH_TOKEN;
 }
 
+/* A JWT from before a change of users or roles may not read keys, so it gets no ticket that would. */
+static int answer_new_ticket(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    uint8_t digest[SHA256_BYTES];
+
+    if (job->revision != kv_auth_store(kv_of(auth))->revision)
+        return OUT_INVALID_AUTH_TOKEN;
+    sha256_of(buf_bytes(&job->secret), digest);
+    stored_auth_put_ticket(auth, digest, TICKET_INTERVAL_MS_MAX);
+    return OUT_OK;
+}
+
+/* Like an open stream, a ticket outlasts the changes that leave its user's password alone. */
+static int answer_ticket(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = a->revision};
+
+    if (auth_store_user(a, identity.name) == NULL)
+        return OUT_INVALID_AUTH_TOKEN;
+    return stored_auth_vouch(auth, &identity, IDENTITY_MS_MAX);
+}
+
 static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
 {
     struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
@@ -71,6 +133,10 @@ static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *jo
 
     if (outcome != OUT_OK)
         return outcome;
+    if (job->has_ticket)
+        return answer_ticket(auth, job);
+    if (job->wants_ticket)
+        return answer_new_ticket(auth, job);
     if (job->expires_s != 0) {
         if (job->expires_s <= now_s)
             return OUT_INVALID_AUTH_TOKEN;

@@ -21,12 +21,9 @@ enum { WAITERS_MAX = 20000 };
 /* Keeps the times of other members, whose hosts may have booted long before, above 0. */
 #define CLOCK_START_MS (UINT64_C(1) << 42)
 
-struct lookup {
+struct waiter {
     struct list node;
-    struct stored_gateway *gw;
-    uint64_t id;
-    struct auth_token_id token;
-    bool is_use;
+    struct token_lookup lookup;
 };
 
 static bool auth_is_enabled(const struct token_service *s)
@@ -86,24 +83,43 @@ static bool refresh(struct token_service *s)
 /* ---- lookups ---- */
 
 /* A member that is behind the leader's last end of a token needs word that it was not this one. */
-static bool is_surely_valid(const struct token_service *s, const struct auth_token *token)
+static bool has_not_ended(const struct token_service *s, const struct auth_token *token)
 {
     uint64_t end_index = s->follower.is_alone ? 0 : s->follower.leader_end_index;
 
-    return s->now_ms < token->used_ms + s->tokens->ttl_ms &&
-           MAX(s->applied_index, token->listed_index) >= end_index;
+    return MAX(s->applied_index, token->listed_index) >= end_index;
+}
+
+static bool is_surely_valid(const struct token_service *s, const struct auth_token *token)
+{
+    return s->now_ms < token->used_ms + s->tokens->ttl_ms && has_not_ended(s, token);
+}
+
+/* The age of a trace is left to the leader, because it only limits the size of the table. */
+static int decide_by_trace(struct token_service *s, struct auth_token *trace,
+                           struct bytes *ret_name)
+{
+    trace->granted_ms = s->now_ms;
+    auth_tokens_touch(s->tokens, trace);
+    if (!has_not_ended(s, trace))
+        return -EAGAIN;
+    *ret_name = auth_token_user(trace);
+    return OUT_OK;
 }
 
 /* Returns an outcome, or -EAGAIN. Only an entry makes a token invalid, so a refusal is final. */
-static int decide(struct token_service *s, const struct lookup *l, struct bytes *ret_name)
+static int decide(struct token_service *s, const struct token_lookup *l, struct bytes *ret_name)
 {
     struct auth_token *token = auth_tokens_find(s->tokens, &l->token);
+    struct auth_token *trace = l->has_ticket ? auth_tokens_find_trace(s->tokens, &l->token) : NULL;
     int unsure = s->follower.is_alone ? OUT_INVALID_AUTH_TOKEN : -EAGAIN;
     bool counts_uses = token_leader_is_ready(s) || s->follower.is_alone;
 
     *ret_name = BYTES_EMPTY;
     if (!auth_is_enabled(s))
         return OUT_OK;
+    if (trace != NULL)
+        return decide_by_trace(s, trace, ret_name);
     if (token == NULL)
         return l->token.index == 0 || l->token.index > s->tokens->complete_above
                    ? OUT_INVALID_AUTH_TOKEN
@@ -126,42 +142,43 @@ static int decide(struct token_service *s, const struct lookup *l, struct bytes 
     return OUT_OK;
 }
 
-static bool try_to_end(struct token_service *s, const struct lookup *l)
+static bool try_to_end(struct token_service *s, const struct token_lookup *l)
 {
     struct bytes name;
     int outcome = decide(s, l, &name);
 
     if (outcome == -EAGAIN)
         return false;
-    s->args.decided(s->args.user, l->gw, l->id, outcome, name, token_margin_ms(s->tokens));
+    s->args.decided(s->args.user, l, outcome, name,
+                    l->wants_ticket ? s->tokens->ttl_ms : token_margin_ms(s->tokens));
     return true;
 }
 
-static void waiter_free(struct token_service *s, struct lookup *l)
+static void waiter_free(struct token_service *s, struct waiter *w)
 {
-    list_remove(&l->node);
+    list_remove(&w->node);
     s->waiter_count--;
-    free(l);
+    free(w);
 }
 
-void token_service_look_up(struct token_service *s, struct stored_gateway *gw, uint64_t id,
-                           struct bytes text, bool is_use)
+void token_service_look_up(struct token_service *s, const struct token_lookup *l)
 {
-    struct lookup l = {.gw = gw, .id = id, .is_use = is_use}, *waiter;
+    struct waiter *waiter;
 
-    if (!refresh(s) || !auth_token_id_of(text, &l.token)) {
-        s->args.decided(s->args.user, gw, id, OUT_INVALID_AUTH_TOKEN, BYTES_EMPTY, 0);
+    if (!refresh(s)) {
+        s->args.decided(s->args.user, l, OUT_INVALID_AUTH_TOKEN, BYTES_EMPTY, 0);
         return;
     }
     stored_turn_request(s->args.turn);
-    if (try_to_end(s, &l))
+    if (try_to_end(s, l))
         return;
     if (s->waiter_count >= WAITERS_MAX) {
         limit_hit(LIMIT_AUTH_QUEUE, WAITERS_MAX, NULL);
-        s->args.decided(s->args.user, gw, id, OUT_TOO_MANY_REQUESTS, BYTES_EMPTY, 0);
+        s->args.decided(s->args.user, l, OUT_TOO_MANY_REQUESTS, BYTES_EMPTY, 0);
         return;
     }
-    waiter = xmemdup(&l, sizeof(l));
+    waiter = xmalloc(sizeof(*waiter));
+    waiter->lookup = *l;
     list_push_back(&s->waiters, &waiter->node);
     s->waiter_count++;
     token_follower_hurry(s);
@@ -171,11 +188,11 @@ void token_service_cancel(struct token_service *s, const struct stored_gateway *
                           const uint64_t *id)
 {
     LIST_FOREACH_SAFE(it, tmp, &s->waiters) {
-        struct lookup *l = LIST_ENTRY(it, struct lookup, node);
+        struct waiter *w = LIST_ENTRY(it, struct waiter, node);
 
-        if (l->gw != gw || (id != NULL && l->id != *id))
+        if (w->lookup.gw != gw || (id != NULL && w->lookup.id != *id))
             continue;
-        waiter_free(s, l);
+        waiter_free(s, w);
         if (id != NULL)
             return; /* Timeouts come in the order of the list, so this was near its head. */
     }
@@ -188,10 +205,10 @@ static void review_waiters(struct token_service *s)
     s->has_news = false;
     s->seen_end_index = s->tokens->end_index;
     LIST_FOREACH_SAFE(it, tmp, &s->waiters) {
-        struct lookup *l = LIST_ENTRY(it, struct lookup, node);
+        struct waiter *w = LIST_ENTRY(it, struct waiter, node);
 
-        if (try_to_end(s, l))
-            waiter_free(s, l);
+        if (try_to_end(s, &w->lookup))
+            waiter_free(s, w);
     }
 }
 
@@ -285,7 +302,7 @@ void token_service_free(struct token_service *s)
     if (s == NULL)
         return;
     while (!list_empty(&s->waiters))
-        waiter_free(s, LIST_ENTRY(s->waiters.next, struct lookup, node));
+        waiter_free(s, LIST_ENTRY(s->waiters.next, struct waiter, node));
     token_leader_stop(s);
     loop_timer_free(s->timer);
     free(s);

@@ -9,6 +9,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
+#include "stored/auth_store/auth_tokens.h"
 
 struct loop;
 struct proto_forwarded;
@@ -17,6 +18,15 @@ struct stored_raftd;
 struct stored_state;
 struct stored_turn;
 struct token_service;
+
+struct token_lookup {
+    struct stored_gateway *gw;
+    uint64_t id; /* of gatewayd's request */
+    struct auth_token_id token;
+    bool is_use;
+    bool has_ticket;   /* so the token may have expired */
+    bool wants_ticket; /* only for `decided` */
+};
 
 /* Everything here is borrowed and outlives the object. */
 struct token_service_args {
@@ -27,8 +37,8 @@ struct token_service_args {
     uint64_t ttl_ms;
     bool is_unused; /* This member is configured for JWTs. */
     /* Ends a lookup. `name` is borrowed, and comes with OUT_OK unless auth has been disabled. */
-    void (*decided)(void *user, struct stored_gateway *gw, uint64_t id, int outcome,
-                    struct bytes name, uint64_t valid_ms);
+    void (*decided)(void *user, const struct token_lookup *l, int outcome, struct bytes name,
+                    uint64_t valid_ms);
     void *user;
 };
 
@@ -36,8 +46,7 @@ struct token_service *token_service_new(const struct token_service_args *args);
 void token_service_free(struct token_service *s); /* accepts NULL */
 
 /* Calls `decided`, at once or when this member is sure. The token's entry must have been applied. */
-void token_service_look_up(struct token_service *s, struct stored_gateway *gw, uint64_t id,
-                           struct bytes text, bool is_use);
+void token_service_look_up(struct token_service *s, const struct token_lookup *l);
 /* Drops a lookup that waits. id NULL: all of that gatewayd. */
 void token_service_cancel(struct token_service *s, const struct stored_gateway *gw,
                           const uint64_t *id);

@@ -8,6 +8,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
+enum { TRACE_KEPT_BYTES = 24 }; /* of the token's digest */
+
 static uint64_t key_of(const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 {
     uint64_t key;
@@ -84,6 +86,30 @@ struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct au
     struct auth_token *token = auth_tokens_find_digest(t, id->digest);
 
     return token != NULL && token->id.index == id->index ? token : NULL;
+}
+
+static struct auth_token *find_trace(const struct auth_tokens *t,
+                                     const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+{
+    uint8_t of_trace[AUTH_TOKEN_DIGEST_BYTES] = {0};
+
+    memcpy(of_trace, digest, TRACE_KEPT_BYTES);
+    return auth_tokens_find_digest(t, of_trace);
+}
+
+struct auth_token *auth_tokens_find_trace(const struct auth_tokens *t,
+                                          const struct auth_token_id *id)
+{
+    struct auth_token *trace = find_trace(t, id->digest);
+
+    return trace != NULL && trace->id.index == id->index ? trace : NULL;
+}
+
+bool auth_token_is_trace(const struct auth_token *token)
+{
+    static const uint8_t zeros[AUTH_TOKEN_DIGEST_BYTES - TRACE_KEPT_BYTES];
+
+    return memcmp(token->id.digest + TRACE_KEPT_BYTES, zeros, sizeof(zeros)) == 0;
 }
 
 void auth_tokens_touch(struct auth_tokens *t, struct auth_token *token)
@@ -163,6 +189,20 @@ void auth_tokens_end(struct auth_tokens *t, uint64_t index,
     struct auth_token *token = auth_tokens_find_digest(t, digest);
 
     t->end_index = index;
+    if (token == NULL) /* It may have expired while its logout was under way. */
+        token = find_trace(t, digest);
     if (token != NULL)
         drop(t, token);
+}
+
+void auth_tokens_expire(struct auth_tokens *t, uint64_t index,
+                        const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+{
+    struct auth_token *token = auth_tokens_find_digest(t, digest);
+
+    t->end_index = index;
+    if (token != NULL && auth_token_is_trace(token))
+        drop(t, token);
+    else if (token != NULL)
+        memset(token->id.digest + TRACE_KEPT_BYTES, 0, AUTH_TOKEN_DIGEST_BYTES - TRACE_KEPT_BYTES);
 }

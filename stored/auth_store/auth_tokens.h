@@ -7,6 +7,10 @@
  * earlier, a `c` that makes etcd refuse it at once. The table, like the log, has the SHA-256 of the
  * letters only: who reads either cannot log in with it.
  *
+ * An expired token leaves a trace, which tells its ticket (lib/proto/ticket.h) that it was not
+ * revoked. That is the same record with the end of its digest zeroed. No token has such a digest, so
+ * a trace admits nobody, even at a member of a release that takes it for a token.
+ *
  * Times are of this process's clock, and 0 means never or unknown.
  */
 #ifndef CONCLAVE_STORED_AUTH_TOKENS_H
@@ -25,6 +29,7 @@ enum {
     /* Above it the leader ends the tokens that were unused for longest. At twice as many, each
      * member forgets them by itself. */
     AUTH_TOKENS_MAX = 100000,
+    AUTH_TRACES_MAX = AUTH_TOKENS_MAX / 2, /* in addition */
 };
 
 struct auth_token_id {
@@ -73,6 +78,9 @@ bool auth_token_index(struct bytes text, uint64_t *ret_index);
 struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id);
 struct auth_token *auth_tokens_find_digest(const struct auth_tokens *t,
                                            const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
+struct auth_token *auth_tokens_find_trace(const struct auth_tokens *t,
+                                          const struct auth_token_id *id);
+bool auth_token_is_trace(const struct auth_token *token);
 /* Returns the token, which may have been there. One with the same digest and another index goes. */
 struct auth_token *auth_tokens_add(struct auth_tokens *t, const struct auth_token_id *id,
                                    struct bytes user);
@@ -85,8 +93,12 @@ void auth_tokens_log_in(struct auth_tokens *t, const struct auth_token_id *id, u
 void auth_tokens_end_user(struct auth_tokens *t, uint64_t index, struct bytes user);
 /* Ends every token up to `last`, also those that this member does not know. */
 void auth_tokens_end_up_to(struct auth_tokens *t, uint64_t index, uint64_t last);
+/* Revokes a token, and removes its trace. */
 void auth_tokens_end(struct auth_tokens *t, uint64_t index,
                      const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
+/* Turns a token into a trace. The digest of a trace removes that. */
+void auth_tokens_expire(struct auth_tokens *t, uint64_t index,
+                        const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
 
 static inline struct bytes auth_token_user(const struct auth_token *token)
 {

@@ -105,9 +105,12 @@ static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint6
     if (last != 0)
         auth_tokens_end_up_to(&kv->auth_tokens, index, last);
     for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES) {
-        if (is_logout)
+        if (is_logout) {
             note_logout(kv, auth_tokens_find_digest(&kv->auth_tokens, digests.data + at), index);
-        auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
+            auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
+        } else {
+            auth_tokens_expire(&kv->auth_tokens, index, digests.data + at);
+        }
     }
     kv->auth_tokens.logout_count += is_logout;
 }
