@@ -15,6 +15,9 @@ file=$1
 shift
 url=${ETCDCTL_ENDPOINTS:-http://127.0.0.1:2379}/v2/keys/config/app
 applied=
+# curl gets the login on its standard input, because anybody can read a command line.
+login=$(jq -nr 'env.ETCDCTL_USER // empty | "user = \(tojson)"')
+curl() { command curl --config - "$@" <<<"$login"; }
 
 while true; do
     # Without quorum=true, a member that lags could return an earlier version.

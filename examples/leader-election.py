@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Leader election: one of several candidates does a periodic task. Needs python3-etcd3.
+"""Leader election: one of several candidates does a periodic task. Needs connection.py.
 
     examples/leader-election.py alice    # and others in further terminals
 
@@ -13,41 +13,15 @@ as a fencing token, as in fenced-lock.sh.
 """
 
 import contextlib
-import os
 import signal
 import sys
-import time
 
 import etcd3
-import grpc
-from etcd3 import etcdrpc
+from connection import ERRORS, connect, recover, wait_for_change
 
 LEADER_KEY = b"/election/leader"
 TASK_KEY = b"/election/last-run"
 TTL = 5
-
-
-def connect() -> etcd3.Etcd3Client:
-    host, port = os.environ.get("ETCDCTL_ENDPOINTS", "127.0.0.1:2379").removeprefix("http://").split(":")
-    # This program repeats failed calls itself. gRPC 1.51's retries can block a stream forever when the server stops.
-    options = [("grpc.max_reconnect_backoff_ms", 1000), ("grpc.enable_retries", 0)]
-    return etcd3.client(host, int(port), timeout=2, grpc_options=options)
-
-
-def wait_for_change(etcd: etcd3.Etcd3Client, revision: int, timeout: float) -> None:
-    """Until a change after `revision`, a compaction or the timeout. The caller then reads again."""
-    # etcd.watch() reconnects in a busy loop while the cluster is unreachable, so this uses the stub.
-    create = etcdrpc.WatchCreateRequest(key=LEADER_KEY, start_revision=revision + 1)
-    stream = etcdrpc.WatchStub(etcd.channel).Watch(iter([etcdrpc.WatchRequest(create_request=create)]), timeout)
-    try:
-        for response in stream:
-            if response.events or response.compact_revision:
-                return
-    except grpc.RpcError as error:
-        if error.code() != grpc.StatusCode.DEADLINE_EXCEEDED:
-            raise
-    finally:
-        stream.cancel()
 
 
 def run_task(etcd: etcd3.Etcd3Client, name: str, term: int) -> None:
@@ -76,13 +50,12 @@ def campaign(etcd: etcd3.Etcd3Client, name: str) -> None:
                     print(f"term {known_term}: {role}", flush=True)
                 if leader.lease == lease.id:
                     run_task(etcd, name, leader.create_revision)
-                wait_for_change(etcd, listing.header.revision, timeout=1)
-            except (etcd3.Etcd3Exception, grpc.RpcError) as error:
-                print(f"retrying after {error!r}", file=sys.stderr)
-                time.sleep(0.5)
+                wait_for_change(etcd, LEADER_KEY, b"", listing.header.revision, timeout=1)
+            except ERRORS as error:
+                recover(etcd, error)
     finally:
         if lease is not None:
-            with contextlib.suppress(etcd3.Etcd3Exception, grpc.RpcError):  # then it expires
+            with contextlib.suppress(*ERRORS):  # then it expires
                 lease.revoke()
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Load balancing over the live instances of service-discovery.sh. Needs python3-etcd3.
+"""Load balancing over the live instances of service-discovery.sh. Needs connection.py.
 
     examples/load-balancer.py 8000
     curl http://127.0.0.1:8000/
@@ -13,41 +13,15 @@ Does not guarantee: that a connection survives the death of its instance.
 import asyncio
 import contextlib
 import itertools
-import os
 import sys
 import threading
-import time
 from urllib.parse import urlsplit
 
 import etcd3
-import grpc
-from etcd3 import etcdrpc
+from connection import ERRORS, connect, recover, wait_for_change
 from etcd3.utils import increment_last_byte
 
 PREFIX = b"/services/web/"
-
-
-def connect() -> etcd3.Etcd3Client:
-    host, port = os.environ.get("ETCDCTL_ENDPOINTS", "127.0.0.1:2379").removeprefix("http://").split(":")
-    # This program repeats failed calls itself. gRPC 1.51's retries can block a stream forever when the server stops.
-    options = [("grpc.max_reconnect_backoff_ms", 1000), ("grpc.enable_retries", 0)]
-    return etcd3.client(host, int(port), timeout=2, grpc_options=options)
-
-
-def wait_for_change(etcd: etcd3.Etcd3Client, revision: int, timeout: float) -> None:
-    """Until a change after `revision`, a compaction or the timeout. The caller then reads again."""
-    # etcd.watch() reconnects in a busy loop while the cluster is unreachable, so this uses the stub.
-    create = etcdrpc.WatchCreateRequest(key=PREFIX, range_end=increment_last_byte(PREFIX), start_revision=revision + 1)
-    stream = etcdrpc.WatchStub(etcd.channel).Watch(iter([etcdrpc.WatchRequest(create_request=create)]), timeout)
-    try:
-        for response in stream:
-            if response.events or response.compact_revision:
-                return
-    except grpc.RpcError as error:
-        if error.code() != grpc.StatusCode.DEADLINE_EXCEEDED:
-            raise
-    finally:
-        stream.cancel()
 
 
 class Balancer:
@@ -63,10 +37,9 @@ class Balancer:
                 if instances != self.instances:
                     self.instances = instances
                     print("instances:", *instances, flush=True)
-                wait_for_change(etcd, listing.header.revision, timeout=30)
-            except (etcd3.Etcd3Exception, grpc.RpcError) as error:
-                print(f"retrying after {error!r}", file=sys.stderr)
-                time.sleep(1)
+                wait_for_change(etcd, PREFIX, increment_last_byte(PREFIX), listing.header.revision, timeout=30)
+            except ERRORS as error:
+                recover(etcd, error)
 
     async def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         instances = self.instances

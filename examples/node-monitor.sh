@@ -14,6 +14,9 @@
 set -euo pipefail
 url=${ETCDCTL_ENDPOINTS:-http://127.0.0.1:2379}/v2/keys/nodes
 ttl=5
+# curl gets the login on its standard input, because anybody can read a command line.
+login=$(jq -nr 'env.ETCDCTL_USER // empty | "user = \(tojson)"')
+curl() { command curl --config - "$@" <<<"$login"; }
 
 report() {
     local put=(curl --silent --fail --max-time 2 --output /dev/null -XPUT "$url/$1/heartbeat" -d "ttl=$ttl")

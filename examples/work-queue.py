@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""A FIFO work queue. Needs python3-etcd3.
+"""A FIFO work queue. Needs connection.py.
 
     examples/work-queue.py add job1 job2 job3
     examples/work-queue.py work echo processed    # runs "echo processed JOB"; start any number
@@ -21,13 +21,12 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
 import etcd3
-import grpc
+from connection import ERRORS, connect, recover, wait_for_change
 from etcd3 import etcdrpc
 from etcd3.utils import increment_last_byte
 
@@ -37,37 +36,13 @@ TTL = 5
 T = TypeVar("T")
 
 
-def connect() -> etcd3.Etcd3Client:
-    host, port = os.environ.get("ETCDCTL_ENDPOINTS", "127.0.0.1:2379").removeprefix("http://").split(":")
-    # This program repeats failed calls itself. gRPC 1.51's retries can block a stream forever when the server stops.
-    options = [("grpc.max_reconnect_backoff_ms", 1000), ("grpc.enable_retries", 0)]
-    return etcd3.client(host, int(port), timeout=2, grpc_options=options)
-
-
-def wait_for_change(etcd: etcd3.Etcd3Client, revision: int, timeout: float) -> None:
-    """Until a change after `revision`, a compaction or the timeout. The caller then reads again."""
-    # etcd.watch() reconnects in a busy loop while the cluster is unreachable, so this uses the stub.
-    create = etcdrpc.WatchCreateRequest(key=PREFIX, range_end=increment_last_byte(PREFIX), start_revision=revision + 1)
-    stream = etcdrpc.WatchStub(etcd.channel).Watch(iter([etcdrpc.WatchRequest(create_request=create)]), timeout)
-    try:
-        for response in stream:
-            if response.events or response.compact_revision:
-                return
-    except grpc.RpcError as error:
-        if error.code() != grpc.StatusCode.DEADLINE_EXCEEDED:
-            raise
-    finally:
-        stream.cancel()
-
-
-def retry(action: Callable[[], T]) -> T:
+def retry(etcd: etcd3.Etcd3Client, action: Callable[[], T]) -> T:
     """A request that fails may have been applied, so the action must be safe to repeat."""
     while True:
         try:
             return action()
-        except (etcd3.Etcd3Exception, grpc.RpcError) as error:
-            print(f"retrying after {error!r}", file=sys.stderr)
-            time.sleep(0.5)
+        except ERRORS as error:
+            recover(etcd, error)
 
 
 def add(etcd: etcd3.Etcd3Client, job: bytes) -> None:
@@ -79,7 +54,7 @@ def add(etcd: etcd3.Etcd3Client, job: bytes) -> None:
 class Worker:
     def __init__(self, etcd: etcd3.Etcd3Client) -> None:
         self.etcd = etcd
-        self.lease = retry(partial(etcd.lease, TTL))
+        self.lease = retry(etcd, partial(etcd.lease, TTL))
 
     def renew(self) -> bool:
         return any(response.TTL > 0 for response in self.lease.refresh())
@@ -98,7 +73,7 @@ class Worker:
             # etcd.get_prefix() ignores its limit, so this uses the stub too.
             oldest = etcd.kvstub.Range(etcdrpc.RangeRequest(
                 key=JOBS, range_end=increment_last_byte(JOBS), limit=len(claimed) + 1,
-                sort_target="CREATE", sort_order="ASCEND"), etcd.timeout)
+                sort_target="CREATE", sort_order="ASCEND"), etcd.timeout, metadata=etcd.metadata)
             for kv in oldest.kvs:
                 job = kv.key.removeprefix(JOBS)
                 if job not in claimed:
@@ -107,7 +82,7 @@ class Worker:
                                      success=[ops.put(CLAIMS + job, b"", self.lease)], failure=[])
                     break
             else:
-                wait_for_change(etcd, claims.header.revision, timeout=1)
+                wait_for_change(etcd, PREFIX, increment_last_byte(PREFIX), claims.header.revision, timeout=1)
 
     def run(self, command: list[str], job: bytes) -> bytes | None:
         """The command's exit status and output, or None if the claim has expired."""
@@ -117,7 +92,7 @@ class Worker:
                     output = process.communicate(timeout=1)[0]
                     return b"%d %s" % (process.returncode, output[:65536])
                 except subprocess.TimeoutExpired:
-                    if not retry(self.renew):
+                    if not retry(self.etcd, self.renew):
                         process.kill()
                         return None
 
@@ -129,11 +104,11 @@ class Worker:
 
     def work(self, command: list[str]) -> None:
         while True:
-            job, claim = retry(self.claim)
+            job, claim = retry(self.etcd, self.claim)
             print("running", os.fsdecode(job), flush=True)
             result = self.run(command, job)
             if result is not None:
-                retry(partial(self.finish, job, claim, result))
+                retry(self.etcd, partial(self.finish, job, claim, result))
 
 
 if __name__ == "__main__":
@@ -144,7 +119,7 @@ if __name__ == "__main__":
     client = connect()
     if sys.argv[1] == "add":
         for name in sys.argv[2:]:
-            retry(partial(add, client, os.fsencode(name)))
+            retry(client, partial(add, client, os.fsencode(name)))
     else:
         with contextlib.suppress(KeyboardInterrupt):
             Worker(client).work(sys.argv[2:])

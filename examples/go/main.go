@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -26,7 +27,9 @@ func main() {
 	if len(os.Args) > 1 {
 		endpoint = os.Args[1]
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
+	user, password, _ := strings.Cut(os.Getenv("ETCDCTL_USER"), ":")
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Username: user, Password: password,
+		DialTimeout: 10 * time.Second})
 	check(err)
 	defer client.Close()
 	// Without a deadline, a call waits for as long as the cluster is unreachable.

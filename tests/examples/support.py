@@ -15,11 +15,13 @@ import uuid
 
 import grpc
 
-from tests.lib import Failure, checks, expect, harness
+from tests.lib import TOP, Failure, checks, expect, harness
 from tests.lib.harness import Cluster, pb, stubs
 from tests.lib.ports import free_port
 from tests.lib.processes import processes, stat
 
+EXAMPLES = TOP / "examples"
+APP = 'app:p"w'
 WAIT_S = 60
 SPAWN_PAUSE_S = 0.3  # between polls that start a program
 
@@ -31,9 +33,9 @@ def is_alive(pid):
     return process is not None and process["state"] not in "ZX"
 
 
-def ask(method, request):
+def ask(method, request, metadata=()):
     """The response to a request that can be repeated."""
-    return until(f"a response to {request}", lambda: [method(request, timeout=10)], despite=grpc.RpcError)[0]
+    return until(f"a response to {request}", lambda: [method(request, timeout=10, metadata=metadata)], despite=grpc.RpcError)[0]
 
 
 class Program:
@@ -91,7 +93,9 @@ class Site(contextlib.ExitStack):
         self.environment = dict(os.environ)
         self.environment["PATH"] = f"{os.path.dirname(os.path.abspath(self.target.program))}:/usr/bin:/bin"
         self.programs = []
+        self.root = ""  # the login of the test's own commands
         self.cluster = self.proxy = self.client = None
+        self.metadata = ()  # of the test's own requests
 
     def __exit__(self, kind, value, trace):
         for program in self.programs:
@@ -121,13 +125,33 @@ class Site(contextlib.ExitStack):
         self.cluster.start()
         self.start_proxy()
 
+    def enable_logins(self, prefix):
+        """Programs will log in as a user who may use only these keys."""
+        for command in ("user add root:pw", "user grant-role root root", f"user add {APP}", "role add app",
+                        f"role grant-permission app readwrite --prefix {prefix}", "user grant-role app app", "auth enable"):
+            self.ctl(*command.split())
+        self.root, self.environment["ETCDCTL_USER"] = "root:pw", APP
+        token = ask(stubs.AuthStub(self.client.channel).Authenticate, pb.AuthenticateRequest(name="root", password="pw")).token
+        self.metadata = (("token", token),)
+        if self.proxy is not None:  # The harness checks it with a read, which would now need a login.
+            self.proxy.healthy = lambda: self.proxy.http("/health")[0] == 200
+
+    def enable_v2_logins(self):
+        """The v2 API has users of its own. Its user root is enough here."""
+        self.enable_logins("/")
+        for command in "user add root:pw", "auth enable":
+            status, output = self.run("conclavectl", "--no-sync", "--timeout=30s", "--total-timeout=30s", "--username=root:pw",
+                                      *command.split(), ETCDCTL_API="2")
+            expect(f"the status of {command} after {output!r}", status, 0)
+        self.environment["ETCDCTL_USER"] = self.root
+
     def start(self, *command, **environment):
         self.programs.append(Program(self, command, environment))
         return self.programs[-1]
 
-    def run(self, *command):
+    def run(self, *command, **environment):
         """The exit status and the output."""
-        result = subprocess.run(command, env=self.environment, cwd=self.dir, stdin=subprocess.DEVNULL, text=True,
+        result = subprocess.run(command, env=self.environment | environment, cwd=self.dir, stdin=subprocess.DEVNULL, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=WAIT_S, check=False)
         return result.returncode, result.stdout
 
@@ -139,18 +163,19 @@ class Site(contextlib.ExitStack):
     # -- keys --
 
     def keys(self, prefix):
-        listing = ask(self.client.kv.Range, pb.RangeRequest(key=prefix.encode(), range_end=prefix.encode() + b"\xff"))
+        listing = ask(self.client.kv.Range, pb.RangeRequest(key=prefix.encode(), range_end=prefix.encode() + b"\xff"),
+                      self.metadata)
         return {kv.key.decode().removeprefix(prefix): kv for kv in listing.kvs}
 
     def put(self, key, value=""):
-        return ask(self.client.kv.Put, pb.PutRequest(key=key.encode(), value=value.encode())).header.revision
+        return ask(self.client.kv.Put, pb.PutRequest(key=key.encode(), value=value.encode()), self.metadata).header.revision
 
     def history(self):
         """Every event so far, as (key, kv); kv is None for a deletion."""
         end, events = str(uuid.uuid4()), []
         self.put(end)
         request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=1))
-        for response in stubs.WatchStub(self.client.channel).Watch(iter([request]), timeout=WAIT_S):
+        for response in stubs.WatchStub(self.client.channel).Watch(iter([request]), timeout=WAIT_S, metadata=self.metadata):
             for event in response.events:
                 if event.kv.key.decode() == end:
                     return events
@@ -160,12 +185,13 @@ class Site(contextlib.ExitStack):
     # -- faults --
 
     def kill_leader(self):
-        kill(self.cluster.wait_leader())
+        """Unlike the status, a metric needs no login."""
+        kill(until("a leader", lambda: next((m for m in self.cluster.members if m.metric("etcd_server_is_leader") == 1), None)))
 
     def compact(self):
         self.put("filler")
         # Each attempt has a new revision, because one that fails may have been applied.
-        until("a compaction", lambda: self.run("conclavectl", "compaction", str(self.put("filler")))[0] == 0)
+        until("a compaction", lambda: self.run("conclavectl", "compaction", str(self.put("filler")), ETCDCTL_USER=self.root)[0] == 0)
 
     def lossy_endpoint(self, share, seed):
         """A relay to the proxy that closes the connection in place of this share of responses."""

@@ -8,14 +8,14 @@ import os
 import re
 import runpy
 import signal
+import sys
 import urllib.parse
 import urllib.request
 
-from tests.examples.support import SPAWN_PAUSE_S, Site, is_alive, kill, until
-from tests.lib import TOP, expect, options
+from tests.examples.support import EXAMPLES, SPAWN_PAUSE_S, Site, is_alive, kill, until
+from tests.lib import expect, options
 from tests.lib.ports import free_port
 
-EXAMPLES = TOP / "examples"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -31,6 +31,7 @@ def fetch(url, method="GET", **form):
 def test_leader_election():
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/election/")
         program = EXAMPLES / "leader-election.py"
         candidates = {name: site.start(program, name) for name in ("a", "b", "c")}
 
@@ -50,12 +51,13 @@ def test_leader_election():
         paused.signal_all(signal.SIGCONT)
 
         # A pause rarely falls between a leader's read and its write, so that write is made from here.
-        os.environ["ETCDCTL_ENDPOINTS"] = site.proxy.client_url
+        os.environ.update(site.environment)
+        sys.path.insert(0, str(EXAMPLES))
         recipe = runpy.run_path(str(program))
         etcd = recipe["connect"]()
 
         def run_stale_task():
-            with contextlib.suppress(recipe["etcd3"].Etcd3Exception, recipe["grpc"].RpcError):
+            with contextlib.suppress(*recipe["ERRORS"]):
                 recipe["run_task"](etcd, name, int(first_term))
                 return True
             return False
@@ -79,6 +81,7 @@ def test_leader_election():
 def test_fenced_lock():
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/locks/")
         storage = site.dir / "storage"
         workers = [site.start(EXAMPLES / "fenced-lock.sh", storage) for _ in range(3)]
 
@@ -126,6 +129,7 @@ def test_lock_is_not_given_to_an_expired_waiter():
 def test_work_queue(seed):
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/queue/")
         program, endpoint = EXAMPLES / "work-queue.py", site.lossy_endpoint(0.04, seed)
         jobs = [f"job{n * 7 % 12}" for n in range(12)]  # not in the order of their keys
         (site.dir / f"hold-{jobs[3]}").touch()
@@ -153,6 +157,7 @@ def test_work_queue(seed):
 def test_service_discovery():
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/services/")
         program = EXAMPLES / "service-discovery.sh"
         ports = [free_port() for _ in range(3)]
         servers = [site.start(program, "serve", port) for port in ports]
@@ -178,6 +183,7 @@ def test_service_discovery():
 def test_barrier():
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/barriers/")
 
         def arrive(name):
             return site.start(EXAMPLES / "barrier.sh", "b", 3, name)
@@ -298,9 +304,21 @@ def test_v2_recipes_report_a_server_without_v2():
             site.start(EXAMPLES / command[0], *command[1:]).wait_for("cannot read")
 
 
+def test_v2_recipes_log_in():
+    with Site() as site:
+        site.plan(1, ["--bcrypt-cost=4"]).cluster.start()
+        site.enable_v2_logins()
+        site.start(EXAMPLES / "node-monitor.sh", "report", "a")
+        site.start(EXAMPLES / "node-monitor.sh", "watch").wait_for("a up")
+        site.start("curl", "--user", site.root, "-XPUT", "-d", "value=published", site.environment["ETCDCTL_ENDPOINTS"] + "/v2/keys/config/app")
+        site.start(EXAMPLES / "config-push.sh", "app.conf", "cat", "app.conf").wait_for("published")
+        site.start(EXAMPLES / "config-push.sh", "other.conf", "true", ETCDCTL_USER="root:wrong").wait_for("cannot read")
+
+
 def test_load_balancer():
     with Site() as site:
         site.start_cluster_and_proxy()
+        site.enable_logins("/services/")
         port, ports = free_port(), {name: free_port() for name in "abc"}
 
         def instance(name):

@@ -21,7 +21,8 @@ def test_installed_manual():
     shell('dpkg-deb -x "$1"/conclave_*.deb .', DEBS / "new", cwd=root)
     manual = root / "usr/share/doc/conclave"
     expect("the installed files", {f"docs/{path.relative_to(manual)}" for path in manual.rglob("*") if path.is_file()},
-           {*filter(docs.is_installed, docs.source_files(TOP)), "docs/changelog.gz", "docs/copyright"})
+           {*("docs/" + name.removeprefix("docs/") for name in filter(docs.is_installed, docs.source_files(TOP))),
+            "docs/changelog.gz", "docs/copyright"})
     return run([TESTS / "lint/docs.py", "--installed", manual]).strip()
 
 

@@ -7,8 +7,8 @@ usage: tests/lint/docs.py
 
 It checks the relative links of Markdown files, and each page of the manual that any file names by
 its path from the top, with or without an anchor. Error messages and alert rules do that.
-The packages install docs/ without the pages for developers, so the other pages there may link only
-to each other.
+The packages install docs/ and examples/ without the pages for developers, so the other pages there may
+link only to each other.
 """
 
 import collections
@@ -34,7 +34,7 @@ FOR_DEVELOPERS = {f"docs/{name}.md" for name in ("decisions", "development", "re
 
 
 def is_installed(name):
-    return name.split("/")[0] == "docs" and name not in FOR_DEVELOPERS
+    return name.split("/")[0] in ("docs", "examples") and name not in FOR_DEVELOPERS
 
 
 def source_files(top):
