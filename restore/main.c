@@ -39,6 +39,9 @@ enum option_code {
     OPTION_ELECTION_TIMEOUT,
     OPTION_ETCD_VERSION,
     OPTION_FORCE_NEW_CLUSTER,
+    OPTION_AWAIT_PEERS,
+    OPTION_PEER_CERT,
+    OPTION_PEER_KEY,
     OPTION_JSON,
     OPTION_JSON_UNSET,
     OPTION_MEMORY_MAP, /* etcd's --initial-memory-map-size: nothing here needs it */
@@ -70,6 +73,9 @@ static const struct option options[] = {
     {"election-timeout", required_argument, NULL, OPTION_ELECTION_TIMEOUT},
     {"etcd-version", required_argument, NULL, OPTION_ETCD_VERSION},
     {"force-new-cluster", optional_argument, NULL, OPTION_FORCE_NEW_CLUSTER},
+    {"await-peers", no_argument, NULL, OPTION_AWAIT_PEERS},
+    {"peer-cert-file", required_argument, NULL, OPTION_PEER_CERT},
+    {"peer-key-file", required_argument, NULL, OPTION_PEER_KEY},
     {"json", no_argument, NULL, OPTION_JSON},
     {"grpc-gateway-unset", required_argument, NULL, OPTION_JSON_UNSET},
     {"initial-memory-map-size", required_argument, NULL, OPTION_MEMORY_MAP},
@@ -163,6 +169,15 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return read_number(value, &take_over->election_ms);
     case OPTION_FORCE_NEW_CLUSTER:
         return read_bool(value, &take_over->force_new_cluster);
+    case OPTION_AWAIT_PEERS:
+        take_over->awaits_peers = true;
+        return true;
+    case OPTION_PEER_CERT:
+        take_over->peer_cert_file = value;
+        return true;
+    case OPTION_PEER_KEY:
+        take_over->peer_key_file = value;
+        return true;
     case OPTION_JSON_UNSET:
         return read_bool(value, &take_over->is_json_unset);
     case OPTION_JSON:
@@ -185,7 +200,8 @@ int main(int argc, char **argv)
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *summary = NULL;
     CLEANUP(freep) char *data_dir = NULL;
-    struct takeover_args take_over = {.election_ms = 1000, .new_wal_dir = ""};
+    struct takeover_args take_over = {
+        .election_ms = 1000, .new_wal_dir = "", .peer_cert_file = "", .peer_key_file = ""};
     int code, at = 0, r;
 
     while ((code = getopt_long(argc, argv, "", options, &at)) != -1) {

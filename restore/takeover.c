@@ -23,6 +23,7 @@
 #include "restore/etcd_first_write.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
+#include "restore/etcd_peers.h"
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
@@ -498,6 +499,10 @@ int takeover(const struct takeover_args *args, char **ret_error)
     } else if (!takeover_place_is_begun(&t.place)) {
         *ret_error = xasprintf("there is no data of etcd in %s", args->data_dir);
         e = -ENOENT;
+    }
+    if (e == 0 && is_new && args->awaits_peers && !args->force_new_cluster) {
+        etcd_peers_await_stop(&t);
+        takeover_read_clock(&t);
     }
     if (e == 0 && is_new && (e = scratch_guard(t.place.building)) != 0)
         *ret_error = xasprintf("fork: %s", strerror(-e));

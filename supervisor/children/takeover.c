@@ -97,6 +97,7 @@ static void take_line(void *user, const char *line)
         *why = xstrdup(text);
     } else if (json_unpack(report, "{ss}", "warning", &text) == 0) {
         log_warn("%s", text);
+        notify_manager("STATUS=%s", text);
     } else {
         (void)json_unpack(report, "{ss}", "progress", &text);
         log_info("%s", text);
@@ -259,20 +260,27 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *election_ms = xasprintf("%" PRIu64, settings_u64(s, "election-timeout"));
     const char *force = settings_bool(s, "force-new-cluster") ? "--force-new-cluster" : NULL;
     bool is_json_unset = s->file != NULL && !settings_is_given(s, "enable-grpc-gateway");
-    const char *const argv[] = {path,
-                                "--json",
-                                "--take-over",
-                                data_dir,
-                                "--wal-dir",
-                                settings_text(s, "wal-dir"),
-                                "--election-timeout",
-                                election_ms,
-                                "--etcd-version",
-                                settings_text(s, "migrate-from-version"),
-                                "--grpc-gateway-unset",
-                                is_json_unset ? "true" : "false",
-                                force,
-                                NULL};
+    bool has_client_cert = *settings_text(s, "peer-client-cert-file") != '\0';
+    const char *const argv[] = {
+        path,
+        "--json",
+        "--take-over",
+        data_dir,
+        "--wal-dir",
+        settings_text(s, "wal-dir"),
+        "--election-timeout",
+        election_ms,
+        "--etcd-version",
+        settings_text(s, "migrate-from-version"),
+        "--grpc-gateway-unset",
+        is_json_unset ? "true" : "false",
+        "--await-peers",
+        "--peer-cert-file",
+        settings_text(s, has_client_cert ? "peer-client-cert-file" : "peer-cert-file"),
+        "--peer-key-file",
+        settings_text(s, has_client_cert ? "peer-client-key-file" : "peer-key-file"),
+        force,
+        NULL};
     CLEANUP(freep) char *why = NULL;
     CLEANUP(freep) char *overrides = override_obstacle(data_dir, s);
     CLEANUP(freep) char *of_tls = tls_obstacle(data_dir, s);
