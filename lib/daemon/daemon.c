@@ -56,13 +56,13 @@ static void die_with_supervisor(const struct daemon *d)
         _exit(EXIT_SUCCESS);
 }
 
-static void raise_limit(int resource)
+static void raise_descriptor_limit(void)
 {
     struct rlimit limit;
 
-    if (getrlimit(resource, &limit) == 0 && limit.rlim_cur != limit.rlim_max) {
+    if (getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur != limit.rlim_max) {
         limit.rlim_cur = limit.rlim_max;
-        setrlimit(resource, &limit);
+        setrlimit(RLIMIT_NOFILE, &limit);
     }
 }
 
@@ -80,8 +80,7 @@ static void set_up_process(const struct daemon *d)
         signal(SIGINT, SIG_IGN);
         signal(SIGTERM, SIG_IGN);
     }
-    raise_limit(RLIMIT_CORE);
-    raise_limit(RLIMIT_NOFILE);
+    raise_descriptor_limit();
     oom_score_lower("/proc/self/oom_score_adj");
 }
 

@@ -51,8 +51,7 @@ static const char *advice(const struct death *death)
     case SIGINT:
         return " Somebody signals it.";
     default:
-        return " That is a bug: please report it with the lines before and the core "
-               "dump (coredumpctl, or the file core in the working directory).";
+        return " That is a bug: please report it with the lines before.";
     }
 }
 
