@@ -149,6 +149,15 @@ def upgrade_restarts_the_units(s):
     expect_greeting(s.app)
 
 
+def same_release_restarts_nothing(s):
+    def pids():
+        return [s.n1.show("MainPID", unit) for unit in ("conclave", "conclave-proxy", "conclave-trust")]
+
+    before = pids()
+    s.n1.sh("new/install")
+    expect("the units' processes", pids(), before)
+
+
 def programs_run_in_a_root_without_libraries(s):
     expect_in("greeting\nalone", s.n1.sh(IN_EMPTY_ROOT))
 
@@ -156,13 +165,14 @@ def programs_run_in_a_root_without_libraries(s):
 def uninstalling_keeps_the_data(s):
     s.n1.sh(f"mkdir {FOREIGN}; {HOME}/current/install --uninstall; rmdir {FOREIGN}; ! pidof conclave conclave-trustd")
     expect("the files", s.n1.sh(FILES).splitlines(), s.files.splitlines())
-    s.n1.sh("new/install")
+    expect("the units' links", s.n1.sh("find /etc/systemd/system -name 'conclave*' -type l").split(), [])
+    s.n1.sh("new/install; for unit in conclave conclave-proxy conclave-backup.timer; do systemctl is-enabled $unit; done")
     expect_greeting(s.app)
 
 
 STEPS = [failed_build_leaves_nothing, hosts_lack_the_dependencies, refusals_change_nothing,
          tarball_and_packages_exclude_each_other, cluster_forms, interrupted_upgrade_leaves_the_old_release,
-         member_that_is_not_restarted_keeps_its_files, upgrade_restarts_the_units,
+         member_that_is_not_restarted_keeps_its_files, upgrade_restarts_the_units, same_release_restarts_nothing,
          programs_run_in_a_root_without_libraries, uninstalling_keeps_the_data]
 
 
