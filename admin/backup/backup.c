@@ -112,8 +112,11 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
         location[len - 1] = '\0';
     if (!access_is_bucket(location) && check_directory(m, location) < 0)
         return -1;
-    if (strcmp(draft_read(settings).location, location) != 0)
+    if (strcmp(draft_read(settings).location, location) != 0) {
         draft_unset(settings, DRAFT_CONTINUES);
+        if (draft_read(settings).recipient_count == 0) /* That was chosen for the other location. */
+            draft_unset(settings, DRAFT_RECIPIENTS);
+    }
     if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true,
                       &opened) < 0)
         return -1;
@@ -159,8 +162,9 @@ static int read_flags(const struct ctl_args *args, json_t *settings)
     return read_recipients(args, settings);
 }
 
-/* After a restore or --off the recipients are gone, and forgetting them must not end the encryption. */
-static int check_encryption(const json_t *settings)
+/* Without a key or --no-encryption, only plain backups that exist already may continue. After a restore
+ * or --off the recipients are gone, so the location has to tell. */
+static int check_encryption(const json_t *settings, bool is_new_location)
 {
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     struct archive_listing list;
@@ -171,8 +175,13 @@ static int check_encryption(const json_t *settings)
     if (access_list(settings, &pool, &list) < 0)
         return -1;
     FOR_EACH(timeline, list.timelines.items, list.timelines.count)
-        if (timeline->backup_count > 0)
+        if (timeline->backup_count > 0) {
             is_encrypted = timeline->is_last_backup_encrypted;
+            is_new_location = false;
+        }
+    if (is_new_location)
+        return admin_fail_usage(
+            "the backups would contain all keys and password hashes: add --encrypt-to with an age or SSH public key, or --no-encryption. Nothing was changed");
     if (is_encrypted)
         return admin_fail(
             "the backups there are encrypted: %s",
@@ -181,7 +190,7 @@ static int check_encryption(const json_t *settings)
     return 0;
 }
 
-static int check_settings(const struct managed *m, json_t *settings)
+static int check_settings(const struct managed *m, json_t *settings, bool is_new_location)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
@@ -203,7 +212,7 @@ static int check_settings(const struct managed *m, json_t *settings)
         }
     }
     if (status == 0)
-        return check_encryption(settings);
+        return check_encryption(settings, is_new_location);
     admin_fail("%s", (const char *)err.data);
     if (in_pod() && status == ACCESS_EXIT_FOREIGN &&
         *admin_setting(&m->settings, "bootstrap-snapshot") != '\0')
@@ -338,7 +347,8 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (old == NULL && !ctl_args_given(args, "to"))
         return admin_fail("off-host backups are off; give a location with --to");
     if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0 ||
-        read_cluster_id(m, &own_id) < 0 || check_settings(m, settings) < 0)
+        read_cluster_id(m, &own_id) < 0 ||
+        check_settings(m, settings, !draft_agree_on(old, settings, DRAFT_LOCATION)) < 0)
         return -1;
     if (ctl_args_given(args, "continue") && succession_check(m, settings, own_id) < 0)
         return -1;
@@ -380,7 +390,8 @@ static int prepare_sidecar(const struct managed *m, const struct ctl_args *args,
         return admin_fail("the Helm value backup.location is empty");
     if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0)
         return -1;
-    return sidecar_save(settings) < 0 ? -1 : check_settings(m, settings);
+    /* The chart demands the choice of encryption, because only it knows whether the release is new. */
+    return sidecar_save(settings) < 0 ? -1 : check_settings(m, settings, false);
 }
 
 static int back_up_in_pod(const struct managed *m, json_t *settings)
@@ -516,7 +527,7 @@ static const struct ctl_flag flags[] = {
     FLAG("to", STRING, "", "s3://BUCKET/PREFIX, or a directory that every member has mounted"),
     FLAG("encrypt-to", LINES, "",
          "encrypt to this age or SSH public key, and also back up the CA; may be repeated"),
-    FLAG("no-encryption", BOOL, "false", "stop encrypting the backups, and stop backing up the CA"),
+    FLAG("no-encryption", BOOL, "false", "store the backups unencrypted, and without the CA"),
     FLAG("keep", INT, "7", "the number of backups to keep, each with the archive after it"),
     FLAG("interval", STRING, "24h", "the time between backups"),
     FLAG("compress", BOOL, "true", "compress with zstd; on unless =false"),
@@ -554,6 +565,7 @@ const struct admin_command admin_backup = {
              "Run it once on any member; without managed certificates, on each. It checks the location and waits\n"
              "for the first verified copy. Settings that are not given stay. Without flags, it shows the settings\n"
              "and what can be restored. With --verify and a location, it runs on any host.\n\n"
+             "A new location needs --encrypt-to or --no-encryption, unless a key is set already.\n"
              "With --to, it reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL and\n"
              "AWS_CA_BUNDLE from the environment or from --credentials-file, and asks for missing credentials.",
          .flags = flags},
