@@ -3,11 +3,13 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_describe.h"
 #include "admin/host/service_access.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -23,6 +25,45 @@ static void check_directory(struct checkup *d, const char *name)
                     name, dir);
 }
 
+/* ---- an adoption's copies ---- */
+
+static bool is_in_use(const struct admin_settings *s, const char *path)
+{
+    FOR_EACH(setting, s->values.items, s->values.count)
+        if (strstr(setting->value, path) != NULL)
+            return true;
+    return false;
+}
+
+/* A copy that is the newer file was renewed in its place. */
+static bool is_outdated(const char *copy, const char *original)
+{
+    CLEANUP(buf_fini) struct buf ours = BUF_INIT;
+    CLEANUP(buf_fini) struct buf theirs = BUF_INIT;
+    struct stat of_copy, of_original;
+
+    return stat(copy, &of_copy) == 0 && stat(original, &of_original) == 0 &&
+           of_original.st_mtime >= of_copy.st_mtime && small_file_read(copy, &ours) >= 0 &&
+           small_file_read(original, &theirs) >= 0 &&
+           !bytes_eq(buf_bytes(&ours), buf_bytes(&theirs));
+}
+
+static void check_copies(struct checkup *d)
+{
+    CLEANUP(adoption_fini) struct adoption a = {0};
+
+    if (!adoption_peek(&a))
+        return;
+    FOR_EACH(file, a.copies.items, a.copies.count)
+        if (is_in_use(&d->host->settings, file->value) && is_outdated(file->value, file->key))
+            checkup_add(d, GRADE_WARNING, 0,
+                        "%s has changed, but Conclave reads its older copy %s: overwrite the copy, "
+                        "and let renewals write there",
+                        file->key, file->value);
+}
+
+/* ---- the file ---- */
+
 void check_file(struct checkup *d)
 {
     const struct admin_settings *s = &d->host->settings;
@@ -35,6 +76,7 @@ void check_file(struct checkup *d)
         check_directory(d, "data-dir");
         check_directory(d, "wal-dir");
     }
+    check_copies(d);
 }
 
 /* ---- the running member ---- */
