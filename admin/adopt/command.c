@@ -20,6 +20,8 @@
 #include "admin/host/system.h"
 #include "lib/util/xmalloc.h"
 
+#define DISCARD_COMMAND "`conclave adopt --undo --discard-writes`"
+
 static enum adopt_wait wait_of(const struct ctl_args *args)
 {
     return ctl_args_bool(args, "skip-wait") ? ADOPT_WAIT_NOT : ADOPT_WAIT_IN_UNIT;
@@ -130,7 +132,7 @@ static int take_over(struct adoption *a)
 static int refuse_while_keeping(void)
 {
     return admin_fail("this host is returning to etcd with its writes: continue with `conclave "
-                      "adopt --undo --keep-writes`, or cancel with `conclave adopt`");
+                      "adopt --undo`, or cancel with `conclave adopt`");
 }
 
 /* Another command may have begun the way back with the writes since the record was first read. */
@@ -170,9 +172,8 @@ static int cancel_undo(struct adoption *a)
         return adoption_save(a, ADOPT_INSTALL);
     }
     if (returned.count > 0)
-        return admin_fail("other members have gone back, namely %s: finish it with "
-                          "`conclave adopt --undo`",
-                          names);
+        return admin_fail(
+            "other members have gone back, namely %s: finish it with " DISCARD_COMMAND, names);
     return adoption_save(a, ADOPT_START);
 }
 
@@ -214,6 +215,20 @@ static bool loses_writes(const struct adoption *a)
     return adopt_data_was_used(a) || (a->step == ADOPT_START && admin_unit_is_running(UNIT_MEMBER));
 }
 
+/* At ADOPT_RETURN, they have been discarded already. */
+static bool has_writes_to_keep(const struct adoption *a)
+{
+    return a->step == ADOPT_DONE ||
+           (a->step != ADOPT_RETURN && !adopt_is_stranded(a) && loses_writes(a));
+}
+
+/* Unless it is told otherwise, --undo starts etcd on its old data only if that lacks nothing. */
+static bool keeps_writes(const struct ctl_args *args, const struct adoption *a)
+{
+    return ctl_args_bool(args, "undo") && !ctl_args_bool(args, "discard-writes") &&
+           (a->way_back.has_begun || ctl_args_given(args, "from") || has_writes_to_keep(a));
+}
+
 static char *describe_undo(const struct adoption *a, bool is_loss)
 {
     if (adopt_is_stranded(a))
@@ -240,7 +255,7 @@ static int undo(const struct ctl_args *args, struct adoption *a)
     /* etcd's old data cannot join a cluster that has returned with the writes. */
     if (a->step == ADOPT_DONE && wait_of(args) != ADOPT_WAIT_NOT &&
         !adopt_has_leader(admin_path(ADMIN_SOCKET)) && adopt_check_not_left_behind(a) < 0)
-        return admin_fail("--skip-wait returns to etcd's old data anyway");
+        return admin_fail("--discard-writes --skip-wait returns to etcd's old data anyway");
     if (adopt_check_members(a, wait_of(args)) < 0)
         return -1;
     if (ctl_args_bool(args, "dry-run"))
@@ -250,10 +265,10 @@ static int undo(const struct ctl_args *args, struct adoption *a)
     if ((a->step <= ADOPT_DONE && admin_confirm(is_yes, "%s", effect) < 0) ||
         take_over_unless_keeping(a) < 0 || check_way_back(a) < 0)
         return -1;
-    if (!is_yes && !is_loss && loses_writes(a))
+    if (!ctl_args_bool(args, "discard-writes") && has_writes_to_keep(a))
         return admin_fail(
             "nothing was undone, because Conclave has started in the meantime, and its "
-            "writes would be lost. `conclave adopt --undo --keep-writes` keeps them");
+            "writes would be lost. Repeat `conclave adopt --undo`, which keeps them");
     return adopt_undo(a, wait_of(args));
 }
 
@@ -265,9 +280,11 @@ static int check_can_keep(const struct adoption *a, const struct return_request 
         return 0;
     if (!a->way_back.has_begun && a->step == ADOPT_AWAIT_CONCLAVE)
         return admin_fail(
-            "this host is going back without the writes: `conclave adopt` starts Conclave again; then repeat this command");
+            "this host is going back without the writes: `conclave adopt` starts Conclave again; then repeat this command to keep them. To lose them, finish with " DISCARD_COMMAND);
     if (!a->way_back.has_begun && a->step != ADOPT_DONE)
-        return admin_fail("--keep-writes needs a running Conclave, and %s", adoption_unfinished());
+        return admin_fail(
+            "keeping the writes needs a running Conclave, and %s. To lose them, run " DISCARD_COMMAND,
+            adoption_unfinished());
     return 0;
 }
 
@@ -299,7 +316,7 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
 /* Any command on a host that is on its way back with the writes, or is asked to begin it. */
 static int run_keeping(const struct ctl_args *args, struct adoption *a)
 {
-    if (ctl_args_bool(args, "keep-writes"))
+    if (keeps_writes(args, a))
         return keep_writes(args, a);
     if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
         return refuse_while_keeping();
@@ -353,16 +370,26 @@ static int report_no_adoption(const struct ctl_args *args)
                         "This host has no adoption, so there is nothing to do.");
 }
 
+static int check_flags(const struct ctl_args *args)
+{
+    bool keeps = ctl_args_bool(args, "keep-writes") || ctl_args_given(args, "from");
+    bool discards = ctl_args_bool(args, "discard-writes");
+
+    if ((keeps || discards) && !ctl_args_bool(args, "undo"))
+        return admin_fail_usage("each of --discard-writes, --keep-writes and --from needs --undo");
+    if (keeps && discards)
+        return admin_fail_usage("--discard-writes takes neither --keep-writes nor --from");
+    return 0;
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(adoption_fini) struct adoption a = {0};
     bool is_unit = ctl_args_bool(args, "resume"), is_following;
     int found;
 
-    if (ctl_args_bool(args, "keep-writes") && !ctl_args_bool(args, "undo"))
-        return admin_fail_usage("--keep-writes needs --undo");
-    if (ctl_args_given(args, "from") && !ctl_args_bool(args, "keep-writes"))
-        return admin_fail_usage("--from needs --undo --keep-writes");
+    if (check_flags(args) < 0)
+        return -1;
     if (geteuid() != 0 && *admin_path("") == '\0')
         return admin_fail("run this command as root");
     /* A dropped connection must not leave the host between the two servers. Children inherit this. */
@@ -385,13 +412,13 @@ static int run(const struct ctl_args *args)
         return return_continue(&a, &(struct return_request){.wait = ADOPT_WAIT_HERE, .from = ""});
     if (is_unit)
         return adopt_continue(&a, ADOPT_WAIT_HERE);
-    /* A host that follows the others from a plain --undo has no configuration any more. */
+    /* A host that follows the others from --discard-writes has no configuration any more. */
     is_following = a.way_back.has_begun && ctl_args_given(args, "from") && !admin_config_exists();
     if (check_same_request(args, &a) < 0 ||
         (a.step == ADOPT_DONE && !return_is_decided(adoption_return_state(&a)) && !is_following &&
          check_still_adopted(&a) < 0))
         return -1;
-    if (a.way_back.has_begun || ctl_args_bool(args, "keep-writes"))
+    if (a.way_back.has_begun || keeps_writes(args, &a))
         return run_keeping(args, &a);
     return ctl_args_bool(args, "undo") ? undo(args, &a) : repeat(args, &a);
 }
@@ -413,15 +440,19 @@ static const struct ctl_flag flags[] = {
     {.name = "undo",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "return to etcd, without the writes since the adoption"},
+     .usage = "return to etcd, with the current keys, history, leases and users"},
+    {.name = "discard-writes",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "with --undo: lose all writes since the adoption, and use etcd's old data"},
     {.name = "keep-writes",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "with --undo: give etcd the current keys, history, leases and users"},
+     .usage = "with --undo: keep the writes, which is the default"},
     {.name = "from",
      .type = CTL_FLAG_STRING,
      .initial = "",
-     .usage = "with --keep-writes, on a host that was down: another host's for-etcd.db"},
+     .usage = "with --undo, on a host that was down: another host's for-etcd.db"},
     {.name = "skip-wait",
      .type = CTL_FLAG_BOOL,
      .initial = "false",

@@ -161,7 +161,7 @@ char *adopt_members_advise(const struct adopt_members *foreign)
     return xasprintf(
         "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, stop " UNIT_MEMBER
         " here, copy the newest " DATA_SET_ASIDE "*/" DATA_RETURN_SNAPSHOT
-        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`",
+        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo`",
         names);
 }
 

@@ -268,11 +268,12 @@ static int check_not_undone_alone(const struct adoption *a)
     if (running.count == 0)
         return 0;
     names = adopt_members_describe(&running);
-    return admin_fail("this host went back to etcd, and its old log could make the cluster of %s "
-                      "lose writes. Replace this member (docs/migration.md, \"Going back\"), or "
-                      "go back there too with `conclave adopt --undo`. Only if all members did go "
-                      "back, start their etcd or move %s aside",
-                      names, admin_path(ADOPT_UNDONE));
+    return admin_fail(
+        "this host went back to etcd, and its old log could make the cluster of %s "
+        "lose writes. Replace this member (docs/migration.md, \"Going back\"), or "
+        "go back there too with `conclave adopt --undo --discard-writes`. Only if all members did go "
+        "back, start their etcd or move %s aside",
+        names, admin_path(ADOPT_UNDONE));
 }
 
 /* ---- files that the settings name ---- */

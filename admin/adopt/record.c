@@ -271,9 +271,9 @@ const char *adoption_next_command(const struct adoption *a)
     if (a->way_back.is_canceling)
         return "the move back to etcd has failed on this host, which cancels it as soon as its member serves: see `journalctl -u conclave-adopt`";
     if (a->way_back.has_begun)
-        return "the move back to etcd is not finished. Run `conclave adopt --undo --keep-writes`" AGAIN;
-    if (a->step > ADOPT_DONE)
         return "the move back to etcd is not finished. Run `conclave adopt --undo`" AGAIN;
+    if (a->step > ADOPT_DONE)
+        return "the move back to etcd is not finished. Run `conclave adopt --undo --discard-writes`" AGAIN;
     return a->step < ADOPT_DONE ? "the move from etcd is not finished. Run `conclave adopt`" AGAIN
                                 : NULL;
 }

@@ -7,7 +7,7 @@
 #include "admin/adopt/return_vote.h"
 #include "admin/host/config.h"
 
-#define RETURN_COMMAND "`conclave adopt --undo --keep-writes`"
+#define RETURN_COMMAND "`conclave adopt --undo`"
 #define RETURN_TOO_LATE                                                                            \
     "Conclave has stopped serving for good: finish the way back with " RETURN_COMMAND
 #define RETURN_CANCELING_TEXT "Canceling the way back to etcd."

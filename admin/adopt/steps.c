@@ -84,7 +84,7 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
             "This host is ready, and waits for %s.\n"
             "Run `conclave adopt%s` there. " UNIT_ADOPT " then starts %s here.\n%s"
             "The cluster is unavailable while half of its members or more are waiting.",
-            names, is_undo ? " --undo" : "", is_undo ? "etcd" : "Conclave",
+            names, is_undo ? " --undo --discard-writes" : "", is_undo ? "etcd" : "Conclave",
             is_undo
                 ? "On a member that joined after the adoption, stop and disable " UNIT_MEMBER
                   " instead.\nTo keep the writes, `conclave adopt` starts Conclave again here.\n"

@@ -90,7 +90,7 @@ int adopt_check_others_discard(const struct adoption *a, bool has_waited)
     return admin_fail(
         "%s was not started, because its old data cannot join %s. If the others have kept the writes, copy the newest " DATA_SET_ASIDE
         "*/" DATA_RETURN_SNAPSHOT
-        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`. --skip-wait returns to etcd's old data anyway",
+        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo`. --discard-writes --skip-wait returns to etcd's old data anyway",
         a->unit, names);
 }
 

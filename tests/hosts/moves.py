@@ -44,7 +44,7 @@ EOF
         >/etc/systemd/system/conclave-adopt.service.d/kill_at.conf
     systemctl daemon-reload; systemctl enable etcd"""
 
-ADOPT, RETURN = "adopt --yes", "adopt --undo --keep-writes --yes"
+ADOPT, RETURN = "adopt --yes", "adopt --undo --yes"
 # A unit that is about to start is not active yet.
 UNIT_IS_IDLE = "systemctl show -p ActiveState -p Job conclave-adopt | grep -Ecx 'ActiveState=(inactive|failed)|Job=' | grep -x 2"
 IS_FINISHED = {

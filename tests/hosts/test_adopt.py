@@ -49,6 +49,7 @@ Environment=ETCD_PEER_TRUSTED_CA_FILE=/var/lib/etcd/ca.pem ETCD_PEER_CLIENT_CERT
 EOF
     systemctl daemon-reload; systemctl enable etcd; systemctl start --no-block etcd"""
 
+DISCARD = "--undo --discard-writes"
 ETCD_DATA = "cd /var/lib/etcd/default; find . -type f | sort | xargs sha256sum"
 
 
@@ -165,26 +166,26 @@ def renewal_is_refused_behind_a_script(s):
     s.n1.sh("""echo renewed >>/etc/conclave/adopted/peer-key-file; mkdir -p /run/systemd/system/etcd.service.d
                printf '[Service]\\nExecStart=\\nExecStart=/bin/sh -c etcd' >/run/systemd/system/etcd.service.d/script.conf
                systemctl daemon-reload""")
-    expect_in("etcd would use /etc/pki/peer.key", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
+    expect_in("etcd would use /etc/pki/peer.key", s.n1.sh("conclave adopt --undo --yes", status=1))
     s.n1.sh("mv /etc/pki/peer.key /root")
-    expect_in("/etc/pki/peer.key, which is gone", s.n1.sh("conclave adopt --undo --keep-writes --yes", status=1))
+    expect_in("/etc/pki/peer.key, which is gone", s.n1.sh("conclave adopt --undo --yes", status=1))
     s.n1.sh("mv /root/peer.key /etc/pki; rm /run/systemd/system/etcd.service.d/script.conf; systemctl daemon-reload")
 
 
 def undo_returns_to_etcd(s):
-    expect_in("all writes since then are lost", s.n1.sh("conclave adopt --undo", status=1))
-    expect("the members to wait for", waits_for(adopt(s.n1, "--undo")) == ["n2", "n3"])
+    expect_in("all writes since then are lost", s.n1.sh(f"conclave adopt {DISCARD}", status=1))
+    expect("the members to wait for", waits_for(adopt(s.n1, DISCARD)) == ["n2", "n3"])
     expect("a change of mind", adopt(s.n1)["state"] == "adopted")
     expect_in("the adoption", ctl("get", "after", urls=URLS[:1]))
-    adopt(s.n1, "--undo --skip-wait")
+    adopt(s.n1, f"{DISCARD} --skip-wait")
     s.n1.wait("readlink /proc/$(systemctl show --value -p MainPID etcd)/exe | grep etcd")
     refusal = s.n1.sh("conclave adopt --yes --data-dir /var/lib/other", status=1)
     expect_in("n2 (https://10.0.0.2:2380, runs Conclave)", refusal)
     s.n1.sh("test ! -e /etc/conclave/adoption.json")
-    adopt(s.n2, "--undo")
+    adopt(s.n2, DISCARD)
     # etcd's data disappears during the last step.
-    interrupt(s.n3, "systemctl", "daemon-reload", "conclave adopt --undo --yes --skip-wait")
-    expect_in("not finished. Run `conclave adopt --undo`", s.n3.sh("conclave doctor", status=2))
+    interrupt(s.n3, "systemctl", "daemon-reload", f"conclave adopt {DISCARD} --yes --skip-wait")
+    expect_in(f"not finished. Run `conclave adopt {DISCARD}`", s.n3.sh("conclave doctor", status=2))
     s.n3.sh("mv /var/lib/etcd/default /var/lib/etcd/gone")
     expect("the result", adopt(s.n3, "--undo")["state"] == "abandoned")
     s.n3.sh("mv /var/lib/etcd/gone /var/lib/etcd/default; systemctl daemon-reload; systemctl start --no-block etcd")
@@ -203,7 +204,7 @@ def majority_can_leave_a_host_behind(s):
     eventually("a write", lambda: "OK" in ctl("put", "after", "the adoption", urls=URLS[:2]))
     s.n1.wait("journalctl -u conclave | grep 'from 10.0.0.3: it runs etcd'")
     ctl("put", "split", "brain", urls=URLS[2:], status=1)
-    at_once(s.hosts[:2], lambda host: adopt(host, "--undo"))
+    at_once(s.hosts[:2], lambda host: adopt(host, DISCARD))
     s.expect_everything("etcd")
 
 
@@ -243,7 +244,7 @@ def host_that_missed_the_switch_follows_interrupted_ones(s):
     expect("the members to wait for", waits_for(adopt(s.n3)) == ["n1", "n2"])
     at_once(s.hosts[:2], adopt)
     s.expect_everything("conclave")
-    at_once(s.hosts, lambda host: adopt(host, "--undo"))
+    at_once(s.hosts, lambda host: adopt(host, DISCARD))
     s.expect_everything("etcd")
 
 
@@ -262,7 +263,7 @@ def unit_completes_what_a_killed_command_leaves(s):
     s.n1.sh("systemctl start conclave-adopt")
     s.expect_everything("conclave")
     s.n1.wait("touch answer; grep 'nothing was undone' asked")
-    at_once(s.hosts, lambda host: kill(host, "stop*conclave.service", "--undo"))
+    at_once(s.hosts, lambda host: kill(host, "stop*conclave.service", DISCARD))
     s.expect_everything("etcd")
 
 
@@ -313,7 +314,7 @@ def host_that_fails_at_the_switch_is_told_how_to_follow(s):
     expect_in("other hosts have switched to Conclave, and this etcd cannot rejoin", text)
     s.n1.sh(re.search("run `(.*)`", text)[1] + " --yes")
     s.expect_everything("conclave")
-    at_once(s.hosts, lambda host: adopt(host, "--undo"))
+    at_once(s.hosts, lambda host: adopt(host, DISCARD))
     s.expect_everything("etcd")
 
 
@@ -351,7 +352,7 @@ def etcd_is_upgraded_and_purged(s):
 
     def purge(host):
         host.sh("apt-get purge -y etcd-server; test ! -e /var/lib/etcd; ! id etcd")
-        expect_in("etcd's data in /var/lib/etcd/default is gone", host.sh("conclave adopt --undo --yes", status=1))
+        expect_in("etcd's data in /var/lib/etcd/default is gone", host.sh(f"conclave adopt {DISCARD} --yes", status=1))
         host.power_off()
         host.boot()
 

@@ -1,4 +1,4 @@
-"""`conclave adopt --undo --keep-writes`: its refusals, cancellation, kills and a lost host, on three adopted members.
+"""`conclave adopt --undo`: its refusals, cancellation, kills and a lost host, on three adopted members.
 
 n2 has a WAL directory of its own. If CLUSTER_ETCD names another etcd, the last return is to that one.
 """
@@ -16,7 +16,7 @@ from tests.hosts.scenario import live, scenario
 from tests.hosts.workspace import run
 from tests.lib import Failure, expect, expect_in
 
-BACK = "--undo --keep-writes"
+BACK, DISCARD = "--undo", "--undo --discard-writes"
 COMMAND = f"conclave adopt --yes {BACK}"
 MEMBER = "/var/lib/etcd/default/member"
 ADMIN = "conclavectl --endpoints unix:///run/conclave/admin.sock"
@@ -185,8 +185,8 @@ def waiting_hosts_serve_and_can_cancel(s):
     s.write()
     s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
     for command, status in (("status --timeout=30s", 1), ("doctor --sample=0", None)):
-        expect_in("--undo --keep-writes` again", s.n1.sh(f"conclave {command}", status=status))
-    expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
+        expect_in("--undo` again", s.n1.sh(f"conclave {command}", status=status))
+    expect_in("cancel with `conclave adopt`", s.n1.sh(f"conclave adopt {DISCARD} --yes", status=1))
     expect("the cancellation", adopt(s.n2)["state"] == "adopted")
     s.expect_everything("conclave")
     s.n2.sh("grep Canceling log")
@@ -212,9 +212,9 @@ def freeze_that_no_host_remembers_is_canceled(s):
     s.write()
 
 
-def forgotten_flag_is_corrected(s):
+def discarding_is_called_off(s):
     advice = "`conclave adopt` starts Conclave again"
-    expect_in(advice, s.n3.sh("conclave adopt --undo --yes"))
+    expect_in(advice, s.n3.sh(f"conclave adopt {DISCARD} --yes"))
     expect_in(advice, s.n3.sh(COMMAND, status=1))
     adopt(s.n3)
     s.expect_everything("conclave")
@@ -375,12 +375,12 @@ def leave_n3_behind(s):
     s.n3.wait(f"{COMMAND} 2>&1 | grep 'add --from FILE'")
 
 
-def host_that_forgot_the_flag_follows_too(s):
+def host_that_began_to_discard_follows_too(s):
     s.adopt_all()
-    expect("the members to wait for", waits_for(adopt(s.n3, "--undo")) == ["n1", "n2"])
+    expect("the members to wait for", waits_for(adopt(s.n3, DISCARD)) == ["n1", "n2"])
     return_without_n3(s)
     s.n3.wait("systemctl is-failed conclave-adopt")
-    expect_in("add --from FILE", s.n3.sh("conclave adopt --undo --yes", status=1))
+    expect_in("add --from FILE", s.n3.sh(f"conclave adopt {DISCARD} --yes", status=1))
     s.n3.sh("! systemctl is-active etcd")
     s.n3.receive(max((s.n1.root / "var/lib/conclave").glob("set-aside-*/for-etcd.db"), key=os.path.getmtime), "/root")
     expect("the result", adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone")
@@ -392,7 +392,7 @@ def lost_host_follows_later(s):
     s.adopt_all()
     s.n3.sh(f"{ADMIN} snapshot save /root/older.db")
     leave_n3_behind(s)
-    for command, status in (("adopt --yes", 1), ("adopt --undo --yes", 1), ("status", 2), ("doctor --sample=0", 2)):
+    for command, status in (("adopt --yes", 1), (f"adopt {DISCARD} --yes", 1), ("status", 2), ("doctor --sample=0", 2)):
         text = s.n3.sh(f"conclave {command}", status=status)
         expect(text, re.search("stop conclave.service here, .* add --from FILE", text))
     expect_in("FAILED: way-back", text)
@@ -413,7 +413,7 @@ def lost_host_follows_later(s):
 
 def lost_host_is_replaced(s):
     leave_n3_behind(s)
-    expect("the result", adopt(s.n3, "--undo --skip-wait")["state"] == "undone")
+    expect("the result", adopt(s.n3, f"{DISCARD} --skip-wait")["state"] == "undone")
     expect_in("replace its member with etcdctl", s.n3.sh(f"{COMMAND} --from for-etcd.db", status=1))
     s.n3.wait(f"curl -sSf -m 5 http://{s.n3.address}:2380/version")
     text = s.n3.sh("conclave adopt --yes --data-dir /var/lib/conclave", status=1)
@@ -449,7 +449,7 @@ STEPS = [
     refusals_change_nothing,
     waiting_hosts_serve_and_can_cancel,
     freeze_that_no_host_remembers_is_canceled,
-    forgotten_flag_is_corrected,
+    discarding_is_called_off,
     failed_restore_cancels_for_all,
     full_disk_cancels_for_all,
     export_that_cannot_be_recorded_cancels_for_all,
@@ -457,7 +457,7 @@ STEPS = [
     cancellation_outlasts_a_reboot,
     host_that_is_always_late_cancels_for_all,
     return_survives_kills_and_reboots,
-    host_that_forgot_the_flag_follows_too,
+    host_that_began_to_discard_follows_too,
     lost_host_follows_later,
     lost_host_is_replaced,
     all_return_at_once_and_lose_their_commands,

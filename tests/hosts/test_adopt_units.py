@@ -110,9 +110,9 @@ def own_unit_survives_a_kill_at_every_step(s):
     expect(str(config), "ignored" not in config and "max-txn-ops" not in config)
     expect_in("198.51.100.0/24", s.own.show("IPAddressDeny"))
     s.own.sh("systemctl stop conclave")
-    expect_in("cannot read the member list", s.own.sh("conclave adopt --undo --yes", status=1))
+    expect_in("cannot read the member list", s.own.sh("conclave adopt --undo --discard-writes --yes", status=1))
     s.own.sh("systemctl start conclave")
-    s.own.sh(KILLER % "--undo")
+    s.own.sh(KILLER % "--undo --discard-writes")
     s.own.wait(f"{get}; systemctl is-active store; ls /srv/fast/wal/set-aside-*/*.wal; ! systemctl is-active conclave")
 
 

@@ -1,4 +1,5 @@
-"""`conclave adopt` refuses a record that was edited, or that another command has changed meanwhile."""
+"""`conclave adopt` refuses a record that was edited, or that another command has changed meanwhile, and an
+undo that would lose writes."""
 
 import json
 import subprocess
@@ -10,7 +11,7 @@ from tests.lib import Target, expect, options
 DECIDED = {"aside": "set-aside-7", "cluster_id": "7", "receipt": "7"}
 
 
-def refusal(words: list[str], first: dict[str, object], later: dict[str, object]) -> str:
+def refusal(words: list[str], first: dict[str, object], later: dict[str, object], files: tuple[str, ...] = ()) -> str:
     """The record has the fields of `first`, and those of `later` once the command has called systemctl."""
     with tempfile.TemporaryDirectory() as root:
         record, systemctl = Path(root, "etc/conclave/adoption.json"), Path(root, "systemctl")
@@ -19,8 +20,11 @@ def refusal(words: list[str], first: dict[str, object], later: dict[str, object]
                   **dict.fromkeys(("wal_dir", "config", "drop_in", "election_ms", "peer_url", "peer_cert", "peer_key"), "")}
         record.parent.mkdir(parents=True)
         Path(root, "run").mkdir()
+        for file in files:
+            Path(root, file).parent.mkdir(parents=True, exist_ok=True)
+            Path(root, file).write_text("{}\n")
         record.write_text(json.dumps(common | first))
-        systemctl.write_text(f"#!/bin/sh\necho '{json.dumps(common | later)}' >{record}\n")
+        systemctl.write_text(f"#!/bin/sh\necho '{json.dumps(common | later)}' >{record}\necho loaded\n")
         systemctl.chmod(0o755)
         done = subprocess.run([Target.from_environment().program, "adopt", *words], env={"PATH": root, "CONCLAVE_ROOT": root},
                               capture_output=True, text=True, timeout=60, check=False)
@@ -42,3 +46,15 @@ def test_return_that_is_decided_before_the_lock() -> None:
     for words in ([], ["--undo", "--yes"]):
         said = refusal(words, {"step": "copy"}, {"step": "done", "keeping": DECIDED})
         expect(f"the reason for {words} in {said!r}", "is returning to etcd with its writes" in said)
+
+
+@options(not_on_etcd="it tests the move from etcd")
+def test_undo_discards_writes_only_when_told() -> None:
+    files = ("data_dir/lock", "etc/conclave/conclave.yml", "old_data_dir/member/snap/db",
+             "old_wal_dir/0000000000000000-0000000000000000.wal")
+    for step, words, text in [("done", ["--undo"], "with all writes"), ("done", ["--undo", "--keep-writes"], "with all writes"),
+                              ("start", ["--undo", "--yes"], "keeping the writes needs"),
+                              ("await-conclave", ["--undo", "--yes"], "repeat this command to keep them"),
+                              ("done", ["--undo", "--discard-writes", "--skip-wait"], "all writes since then are lost")]:
+        said = refusal(words, {"step": step}, {"step": step}, files)
+        expect(f"{words} at {step} said {said!r}", text in said)

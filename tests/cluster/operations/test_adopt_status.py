@@ -69,6 +69,6 @@ def test_host_that_the_way_back_waits_for(target: Target) -> None:
         for host in (n1, n2):
             subprocess.run(["curl", "-fsS", "--unix-socket", host.socket, "http://localhost/v3/maintenance/alarm",
                             "-d", json.dumps({"action": 1, "alarm": FREEZE_READY})], check=True, timeout=60)
-        awaited = "waits for n3: run `conclave adopt --undo --keep-writes` there"
+        awaited = "waits for n3: run `conclave adopt --undo` there"
         await_problem(n1, awaited)
         await_checks(n1, "unfinished", awaited)
