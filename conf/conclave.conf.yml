@@ -1,6 +1,6 @@
 # Conclave: the common settings of one member, each with its default.
 #
-# The keys are those of etcd's configuration file; `conclave --help` lists all of them. Every key
+# The keys are those of etcd's configuration file; `conclave help flags` lists them. Every key
 # may be left out, and an unknown key is an error. Flags and CONCLAVE_* variables override this
 # file. A change needs a restart, unless its comment says that a reload (SIGHUP) is enough.
 # For a cluster of several hosts, `conclave init` or `conclave setup` writes a shorter file.

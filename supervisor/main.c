@@ -357,8 +357,12 @@ static int answer(const struct settings *s, enum settings_action action)
         settings_print_version(stdout);
         return 0;
     default:
-        settings_print_usage(stderr);
-        settings_print_help(stdout);
+        settings_print_usage(stdout);
+        /* Scripts that were written for etcd search this output for a flag. */
+        if (!isatty(STDOUT_FILENO)) {
+            putchar('\n');
+            settings_print_help(stdout);
+        }
         return 0;
     }
 }
@@ -470,21 +474,51 @@ static int check_host(struct settings *s, enum settings_action action, struct se
         "this host has none of the members' addresses; choose a member with --name, or run --local-proxy");
 }
 
+/* `conclave help [flags]`. `conclave help COMMAND` becomes `conclave COMMAND --help`. */
+static void run_help(int argc, char **argv)
+{
+    if (argc > 2 && strcmp(argv[2], "flags") == 0) {
+        settings_print_help(stdout);
+        exit(EXIT_SUCCESS);
+    }
+    if (argc == 2 || *argv[2] == '-' || strcmp(argv[2], "help") == 0) {
+        settings_print_usage(stdout);
+        exit(EXIT_SUCCESS);
+    }
+    memmove(argv + 1, argv + 2, (size_t)(argc - 2) * sizeof(*argv));
+    argv[argc - 1] = "--help";
+}
+
+/* Returns only if the first word is neither a command nor a typo of one. */
+static void run_command(int argc, char **argv)
+{
+    const char *meant;
+
+    if (strcmp(argv[1], "help") == 0)
+        run_help(argc, argv);
+    if (strcmp(argv[1], "gateway") == 0)
+        become("conclave-gateway", argv);
+    if (admin_commands_have(argv[1]) || strcmp(argv[1], "__complete") == 0)
+        become("conclave-admin", argv);
+    if (strcmp(argv[1], "grpc-proxy") == 0)
+        exit(grpc_proxy_run((const char *const *)argv + 2, argc - 2));
+    meant = admin_commands_nearest(argv[1]);
+    if (meant != NULL) {
+        fprintf(stderr, "conclave: unknown command \"%s\"; did you mean \"%s\"?\n", argv[1], meant);
+        exit(EXIT_FAILURE);
+    }
+}
+
 int main(int argc, char **argv, char **env)
 {
-    const char *command = argc > 1 ? argv[1] : "";
     enum settings_action action = SETTINGS_START;
     struct supervisor_end end = {0};
     struct settings_error error = {0};
     struct settings s;
 
     process_one_exit_on_signals(PROCESS_ONE_COMMAND);
-    if (strcmp(command, "gateway") == 0)
-        become("conclave-gateway", argv);
-    if (admin_commands_have(command))
-        become("conclave-admin", argv);
-    if (strcmp(command, "grpc-proxy") == 0)
-        return grpc_proxy_run((const char *const *)argv + 2, argc - 2);
+    if (argc > 1 && *argv[1] != '-')
+        run_command(argc, argv);
     socket_store_open();
     if (name_wait_load(&s, argc, argv, env, &action, &error) < 0 ||
         check_host(&s, action, &error) < 0) {

@@ -18,32 +18,13 @@ enum { HELP_COLUMNS = 100 };
 
 void settings_print_usage(FILE *out)
 {
-    fputs("Usage:\n\n", out);
+    fputs("Usage:\n"
+          "  conclave [flags]              Run a member, with etcd's flags or --config-file.\n",
+          out);
     admin_commands_print(out);
-    fputs("  conclave [flags]\n"
-          "    Run a member.\n"
-          "\n"
-          "  conclave --config-file <path>\n"
-          "    Run a member with the settings of a YAML file. Flags override the file.\n"
-          "\n"
-          "  conclave setup <host>...\n"
-          "    Write a configuration file that serves all hosts; see conclave setup --help.\n"
-          "\n"
-          "  conclave restore <file>\n"
-          "    Replace this host's data with a backup; see conclave restore --help.\n"
-          "\n"
-          "  conclave gateway start [flags]\n"
-          "    Forward TCP connections to the members; see conclave gateway start --help.\n"
-          "\n"
-          "  conclave grpc-proxy start [flags]\n"
-          "    Run a proxy with etcd's grpc-proxy flags; see conclave grpc-proxy start --help.\n"
-          "\n"
-          "  conclave --version\n"
-          "    Print the version.\n"
-          "\n"
-          "  conclave -h | --help\n"
-          "    Print this help.\n"
-          "\n",
+    fputs("  conclave gateway start        Forward TCP connections to the members.\n"
+          "  conclave grpc-proxy start     Run a proxy with etcd's grpc-proxy flags.\n"
+          "Each command has its own --help. \"conclave help flags\" lists the member's flags.\n",
           out);
 }
 

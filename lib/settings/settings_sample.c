@@ -6,7 +6,7 @@
 static const char head[] =
     "# Conclave: the common settings of one member, each with its default.\n"
     "#\n"
-    "# The keys are those of etcd's configuration file; `conclave --help` lists all of them. Every key\n"
+    "# The keys are those of etcd's configuration file; `conclave help flags` lists them. Every key\n"
     "# may be left out, and an unknown key is an error. Flags and CONCLAVE_* variables override this\n"
     "# file. A change needs a restart, unless its comment says that a reload (SIGHUP) is enough.\n"
     "# For a cluster of several hosts, `conclave init` or `conclave setup` writes a shorter file.\n";

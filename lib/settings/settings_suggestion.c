@@ -1,11 +1,12 @@
 /*
- * For a name that is no setting: the one that was probably meant.
+ * For a name that is no setting or command: the one that was probably meant.
  */
 #include "lib/settings/settings.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/settings/admin_commands.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -35,27 +36,48 @@ static size_t distance(const char *a, const char *b)
     return row[len];
 }
 
+struct search {
+    const char *word;
+    const char *nearest; /* NULL: none is near enough so far */
+    size_t distance;
+};
+
+static void consider(struct search *s, const char *name)
+{
+    size_t n;
+
+    if (name == NULL || strlen(name) > NAME_BYTES_MAX || strlen(s->word) > NAME_BYTES_MAX)
+        return;
+    n = distance(s->word, name);
+    if (n <= MIN(TYPOS_MAX, strlen(s->word) / 2) && (s->nearest == NULL || n < s->distance)) {
+        s->nearest = name;
+        s->distance = n;
+    }
+}
+
+const char *admin_commands_nearest(const char *word)
+{
+    struct search s = {.word = word};
+
+    for (size_t i = 0; admin_commands_name(i) != NULL; i++)
+        consider(&s, admin_commands_name(i));
+    consider(&s, "gateway");
+    consider(&s, "grpc-proxy");
+    consider(&s, "help");
+    return s.nearest;
+}
+
 char *settings_suggestion(const char *name, bool in_file)
 {
-    size_t least = MIN(TYPOS_MAX, strlen(name) / 2) + 1;
-    const char *nearest = NULL;
+    struct search s = {.word = name};
 
-    for (size_t i = 0; i < setting_count && strlen(name) <= NAME_BYTES_MAX; i++) {
+    for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
-        const char *const names[] = {d->name, in_file ? d->yaml : NULL};
 
         if ((in_file && d->no_yaml) || d->type == SETTING_ANY)
             continue;
-        for (size_t k = 0; k < ARRAY_LEN(names); k++) {
-            size_t n = names[k] != NULL && strlen(names[k]) <= NAME_BYTES_MAX
-                           ? distance(name, names[k])
-                           : least;
-
-            if (n < least) {
-                least = n;
-                nearest = names[k];
-            }
-        }
+        consider(&s, d->name);
+        consider(&s, in_file ? d->yaml : NULL);
     }
-    return nearest != NULL ? xasprintf("; did you mean \"%s\"?", nearest) : xstrdup("");
+    return s.nearest != NULL ? xasprintf("; did you mean \"%s\"?", s.nearest) : xstrdup("");
 }
