@@ -396,6 +396,7 @@ static int run(const struct ctl_args *args)
     signal(SIGHUP, SIG_IGN);
     if (is_unit && standby_become() < 0)
         return -1;
+    admin_changed(false);
     found = adoption_load(&a);
     if (found < 0)
         return -1;

@@ -386,6 +386,14 @@ static int start_conclave(struct adoption *a, bool has_drop_in)
     return adoption_save(a, ADOPT_DONE);
 }
 
+/* A repetition must not count as a change. */
+static int disable_unit(void)
+{
+    CLEANUP(freep) char *state = admin_unit_property(UNIT_ADOPT, "UnitFileState");
+
+    return strcmp(state, "disabled") == 0 ? 0 : admin_systemctl("disable", UNIT_ADOPT);
+}
+
 static int go_forward(struct adoption *a, enum adopt_wait wait)
 {
     CLEANUP(follower_stop) struct follower follower = {0};
@@ -408,8 +416,7 @@ static int go_forward(struct adoption *a, enum adopt_wait wait)
         if (r != 0 || adoption_save(a, ADOPT_START) < 0)
             return r == DEFERRED ? r : -1;
     }
-    if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) ||
-        admin_systemctl("disable", UNIT_ADOPT) < 0)
+    if ((a->step == ADOPT_START && start_conclave(a, is_switch) < 0) || disable_unit() < 0)
         return -1;
     follower_stop(&follower);
     if (is_switch)

@@ -354,6 +354,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     if (*draft_read(settings).continues == '\0')
         draft_set(settings, DRAFT_CONTINUES, json_string(own_id));
+    admin_changed(ctl_args_bool(args, "now") || !json_equal(old, settings));
     if (is_change && distribute(m, args, settings, old) < 0)
         return -1;
     mark_switch(admin_socket(&m->settings), true);
@@ -503,6 +504,8 @@ static int run(const struct ctl_args *args)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
         return report_offsite(&m, settings, NULL);
+    if (is_off && !in_pod())
+        admin_changed(trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE));
     if (is_off && !in_pod() && distribute(&m, args, NULL, NULL) < 0)
         return -1;
     if (!is_off)

@@ -58,6 +58,7 @@ int prune_timeline(const struct managed *m, const json_t *settings, const char *
             "off-host backups are off; only a cluster that uploads to a location can prune it");
     if (run_prune(m, settings, name, false, &pool, &found) < 0)
         return -1;
+    admin_changed(false);
     if (*found.timeline == '\0')
         return admin_result(verbatim_encode(found.verbatim), "Timeline %s is already pruned.",
                             name);
@@ -69,5 +70,6 @@ int prune_timeline(const struct managed *m, const json_t *settings, const char *
     if (confirm(settings, &found, yes) < 0 ||
         run_prune(m, settings, name, true, &pool, &removed) < 0)
         return -1;
+    admin_changed(true);
     return admin_result(verbatim_encode(removed.verbatim), "Timeline %s is pruned.", name);
 }

@@ -46,8 +46,8 @@ const char *quota_notice_alarms(struct quota_notice *n, const struct store_alarm
     if (frozen != n->is_frozen)
         log_warn("%s",
                  frozen
-                     ? "refusing writes: the cluster is returning to etcd; `conclave adopt --undo "
-                       "--keep-writes` continues that, and `conclave adopt` cancels it"
+                     ? "refusing writes: the cluster is returning to etcd; `conclave adopt --undo` "
+                       "continues that, and `conclave adopt` cancels it"
                      : "accepting writes again: the return to etcd was interrupted");
     n->is_frozen = frozen;
     n->has_nospace = nospace;

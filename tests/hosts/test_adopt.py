@@ -343,7 +343,7 @@ def hosts_are_adopted_one_by_one_under_load(s):
     for host in s.hosts:
         host.sh("journalctl --sync; ! journalctl -b -u conclave-adopt | cat - log | grep 'the pause grows' && ! systemctl is-failed etcd")
     pid = s.n1.show("MainPID")
-    expect("a repetition", adopt(s.n1)["state"] == "adopted" and s.n1.show("MainPID") == pid)
+    expect("a repetition", {"state": "adopted", "changed": False}.items() <= adopt(s.n1).items() and s.n1.show("MainPID") == pid)
     return f"{len(writer.keys)} writes"
 
 

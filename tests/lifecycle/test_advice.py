@@ -22,11 +22,11 @@ KEYS = {f"key{i}": 1 for i in range(8)}
 # Advice that needs systemd or another setup, by a phrase of the message, and the test that follows it.
 ELSEWHERE = {
     "Run `conclave adopt": "hosts/adopt/hosts-are-adopted-one-by-one-under-load",
-    "`conclave adopt --undo`": "hosts/adopt/undo-returns-to-etcd",
+    "`conclave adopt --undo --discard-writes`": "hosts/adopt/undo-returns-to-etcd",
     "`conclave adopt` starts Conclave again": "hosts/adopt/undo-returns-to-etcd",
     "`conclave adopt` moves this member": "hosts/adopt-units/etcds-unit-that-runs-conclave-is-rescued",
     "`conclave adopt --skip-wait` switches": "hosts/adopt/majority-can-leave-a-host-behind",
-    "`conclave adopt --undo --keep-writes`": "hosts/adopt-return/return-survives-kills-and-reboots",
+    "`conclave adopt --undo`": "hosts/adopt-return/return-survives-kills-and-reboots",
     "and `conclave adopt` cancels.": "hosts/adopt-return/waiting-hosts-serve-and-can-cancel",
     "and `conclave adopt` cancels it": "hosts/adopt-return/freeze-that-no-host-remembers-is-canceled",
     "remove the cause, and run `conclave adopt`": "hosts/adopt-return/export-that-cannot-be-recorded-cancels-for-all",

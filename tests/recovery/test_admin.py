@@ -111,6 +111,7 @@ def refusals_change_nothing(h, bucket):
     h.refuses(1, "Nothing was changed", "backup", "--to", url, "--encrypt-to=age1nonsense", env=env)
     h.refuses(2, "public key", "backup", "--to", url, "--encrypt-to", (h.root / "key").read_text().split()[-1], env=env)
     h.refuses(2, "credentials", "backup", "--to", f"s3://id:{SECRET_ACCESS_KEY}@backups/prod", env=env)
+    h.refuses(2, "or --no-encryption", "backup", "--to", url, env=env)
     h.refuses(2, "absolute", "backup", "--to", "backups")
     h.refuses(2, "at least one", "backup", "--to", url, "--keep=0", env=env)
     expect("the settings", h.json("backup"), {"enabled": False})
@@ -177,7 +178,7 @@ def test_bucket_is_set_up_changed_and_restored_from():
 def test_restore_with_older_users_needs_a_flag():
     with host() as h, Bucket() as bucket, h.member.client() as client:
         client.put("key", "first")
-        h.run("backup", "--to", bucket.url(), env=bucket.environment())
+        h.run("backup", "--no-encryption", "--to", bucket.url(), env=bucket.environment())
         bucket.inject("deny", r"^PUT .*\.db\.zst$")
         client.put("key", "second")
         client.call("Auth/RoleAdd", msg((1, "role")))
@@ -253,9 +254,23 @@ def test_replaced_key_is_pointed_out():
             expect(f"the keys that {said!r} warns of", re.findall(r"no longer encrypted to (\w+)", said), dropped)
 
 
+def test_only_existing_backups_stay_unencrypted_unasked():
+    with host() as h:
+        first, second = h.root / "first", h.root / "second"
+        expect("whether two runs change something", [h.json("backup", "--to", first, "--no-encryption")["changed"] for _ in "12"],
+               [True, False])
+        h.refuses(2, "or --no-encryption", "backup", "--to", second)
+        expect("the same for --off", [h.json("backup", "--off")["changed"] for _ in "12"], [True, False])
+        h.run("backup", "--to", first)
+        h.run("backup", "--keep=3")
+        h.run("backup", "--encrypt-to", h.recipient)
+        h.run("backup", "--to", second)
+        expect("the key follows to a new location", any(second.rglob("*.age")))
+
+
 def test_a_copy_of_the_backup_keeps_its_name():
     with host() as h:
-        h.run("backup", "--to", location := h.root / "location")
+        h.run("backup", "--no-encryption", "--to", location := h.root / "location")
         (h.root / "junk.gz").write_bytes(gzip.compress(b"junk" * 4096))
         (h.root / "short.gz").write_bytes(gzip.compress(b"junk"))
         h.member.stop()

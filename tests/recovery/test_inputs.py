@@ -56,7 +56,7 @@ def test_all_commands_take_the_way_of_a_profile():
         h.refuses(1, "would go to Amazon", "backup", "--to", bucket.url(), files[1], env={"AWS_ENDPOINT_URL": ""})
         with h.member.client() as client:
             client.put("key", "value")
-        said = h.run("backup", "--to", bucket.url(), *files) + h.run("backup", "-w", "json", env={"no_proxy": "*"})
+        said = h.run("backup", "--no-encryption", "--to", bucket.url(), *files) + h.run("backup", "-w", "json", env={"no_proxy": "*"})
         expect(said, (f"http://127.0.0.1:{port}" in said, "word" in said + (h.root / "archive.log").read_text()), (True, False))
         h.run("backup", "--off")
         subprocess.run([ARCHIVE, "list", bucket.url(), *files], cwd=h.root, env=h.env, check=True)
@@ -112,7 +112,7 @@ def test_empty_values_are_refused():
                         h.refuses(2, f"--{flag} is empty", *command, *words, env=env)
         with h.member.client() as client:
             client.put("key", "value")
-        h.run("backup", "--to", h.root / "location")
+        h.run("backup", "--no-encryption", "--to", h.root / "location")
         h.refuses(0, "Warning: TMPDIR", "backup", "--verify", env={"TMPDIR": str(h.root / "missing")})
         h.member.stop()
         h.run("restore", h.root / "location", "--expel", "", "--wal-dir=", "--identity", "")  # These mean "none".
@@ -153,4 +153,4 @@ def test_credentials_are_stored_only_where_the_member_cannot_see_them():
                 flags = [f"--credentials-file={given}"] if given else []
                 h.refuses(1, f"credentials in {h.root / name}", "backup", "--to", bucket.url(), *flags, env=bucket.environment() | env)
                 (h.root / name).write_text("no_proxy=*\n")
-            h.run("backup", "--to", bucket.url(), "--credentials-file=copy", env=bucket.environment())
+            h.run("backup", "--no-encryption", "--to", bucket.url(), "--credentials-file=copy", env=bucket.environment())

@@ -60,7 +60,7 @@ def test_restored_cluster_is_degraded_until_backups_run_or_are_switched_off() ->
 
         place = h.root / "place"
         early = shutil.move(snapshot(h.member), h.root / "early")
-        h.run("backup", "--to", place)
+        h.run("backup", "--no-encryption", "--to", place)
         late = shutil.move(snapshot(h.member), h.root / "late")
         vote(h.member, DEACTIVATE, OBSTACLE, OFF)  # The next backup lacks the mark, like one of 0.3.0.
         subprocess.run([h.root / "bin/systemctl", "kill"], env=h.env, check=True)
@@ -78,7 +78,7 @@ def test_restored_cluster_is_degraded_until_backups_run_or_are_switched_off() ->
         expect("the doctor", (check["status"], check["text"]), ("warning", STOPPED))
         expect_in("the cluster expects off-host backups", h.run("backup"))
 
-        h.run("backup", "--to", h.root / "other")
+        h.run("backup", "--no-encryption", "--to", h.root / "other")
         await_problems(h.member)
         lose_settings(h)
         await_problems(h.member, STOPPED)

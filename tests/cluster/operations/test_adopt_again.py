@@ -72,11 +72,11 @@ def test_waiting_host_starts_etcd_only_if_the_others_discard_the_writes(way: str
                 other.shutdown()
                 if way == "discarded":
                     again = subprocess.check_output([*command, "--undo", "-w", "json"], env=environment)
-                    expect("a repetition", json.loads(again), {"state": "undone"})
+                    expect("a repetition", json.loads(again), {"state": "undone", "changed": False})
 
 
 @options(not_on_etcd="it tests the move from etcd")
 def test_host_that_was_never_adopted_is_not_undone() -> None:
     with Cluster(1).start() as cluster:
         done = adopt(cluster.members[0], "--undo", "-w", "json")
-        expect(done.stderr, (done.returncode, json.loads(done.stdout)), (0, {"state": "not-adopted"}))
+        expect(done.stderr, (done.returncode, json.loads(done.stdout)), (0, {"state": "not-adopted", "changed": False}))

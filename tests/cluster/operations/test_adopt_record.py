@@ -1,23 +1,29 @@
-"""`conclave adopt` refuses a record that was edited, or that another command has changed meanwhile, and an
-undo that would lose writes."""
+"""What `conclave adopt` and the doctor make of an adoption's record, which the tests write themselves."""
 
 import json
+import os
 import subprocess
 import tempfile
 from pathlib import Path
 
 from tests.lib import Target, expect, options
+from tests.lib.certificates import Certs
+from tests.lib.ports import free_port
 
 DECIDED = {"aside": "set-aside-7", "cluster_id": "7", "receipt": "7"}
+
+
+def record_in(root: str) -> dict[str, object]:
+    return {"unit": "etcd.service", "was_running": True, "is_converted": False, "copies": {}, "members": {},
+            **{name: f"{root}/{name}" for name in ("old_data_dir", "old_wal_dir", "data_dir")},
+            **dict.fromkeys(("wal_dir", "config", "drop_in", "election_ms", "peer_url", "peer_cert", "peer_key"), "")}
 
 
 def refusal(words: list[str], first: dict[str, object], later: dict[str, object], files: tuple[str, ...] = ()) -> str:
     """The record has the fields of `first`, and those of `later` once the command has called systemctl."""
     with tempfile.TemporaryDirectory() as root:
         record, systemctl = Path(root, "etc/conclave/adoption.json"), Path(root, "systemctl")
-        common = {"unit": "etcd.service", "was_running": True, "is_converted": False, "copies": {}, "members": {},
-                  **{name: f"{root}/{name}" for name in ("old_data_dir", "old_wal_dir", "data_dir")},
-                  **dict.fromkeys(("wal_dir", "config", "drop_in", "election_ms", "peer_url", "peer_cert", "peer_key"), "")}
+        common = record_in(root)
         record.parent.mkdir(parents=True)
         Path(root, "run").mkdir()
         for file in files:
@@ -58,3 +64,20 @@ def test_undo_discards_writes_only_when_told() -> None:
                               ("done", ["--undo", "--discard-writes", "--skip-wait"], "all writes since then are lost")]:
         said = refusal(words, {"step": step}, {"step": step}, files)
         expect(f"{words} at {step} said {said!r}", text in said)
+
+
+@options(not_on_etcd="it tests the move from etcd")
+def test_doctor_notices_a_renewed_original() -> None:
+    with tempfile.TemporaryDirectory() as root, Certs() as certs:
+        original, copy = Path(root, "original.pem"), Path(certs.path("server.pem"))
+        Path(root, "etc/conclave").mkdir(parents=True)
+        Path(root, "etc/conclave/adoption.json").write_text(json.dumps(record_in(root) | {"step": "done", "copies": {str(original): str(copy)}}))
+        Path(root, "etc/conclave/conclave.yml").write_text(json.dumps({
+            "data-dir": f"{root}/data_dir", "cert-file": str(copy), "key-file": certs.path("server.key"),
+            **dict.fromkeys(("listen-client-urls", "advertise-client-urls"), f"https://127.0.0.1:{free_port()}")}))
+        for text, age_s, warns in (copy.read_text(), -60, False), ("earlier", 60, False), ("renewed", -60, True):
+            original.write_text(text)
+            os.utime(original, (copy.stat().st_mtime - age_s,) * 2)
+            said = subprocess.run([Target.from_environment().program, "doctor", "--sample=0", "--timeout=1s", "-w", "json"],
+                                  env={"PATH": root, "CONCLAVE_ROOT": root}, capture_output=True, text=True, timeout=60, check=False)
+            expect(f"the warning in {said}", "Conclave reads its older copy" in said.stdout, warns)
