@@ -297,7 +297,8 @@ static const struct check checks_of_host[] = {
      .advice = "Correct /etc/conclave/conclave.yml now, because the member cannot start with it.",
      .pod_advice = "Correct the Helm values."},
     /* Warns if `force-new-cluster` is still set, or if the sandbox of the systemd unit makes the
-     * data directory or the WAL directory read-only. */
+     * data directory or the WAL directory read-only. On an adopted host, it also warns if a certificate
+     * or key has changed after Conclave got a copy of it. */
     {"config", .run = check_file, .advice = ADVICE_CONFIG,
      .pod_advice = "Correct the Helm values."},
     /* Warns if the configuration file disagrees with the cluster about the members, or if this host
