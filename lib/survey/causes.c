@@ -165,8 +165,11 @@ enum cause cause_of_member(const struct survey_member *m)
     if (!m->is_available && is_shut(peer) &&
         (client == REACH_RESPONDS || (peer == REACH_NONE && survey_reach_of(m) >= REACH_SILENT)))
         return CAUSE_PEER_PORT;
+    /* No port was tried, so nothing speaks against the host or the network. */
+    if (client == REACH_NONE && m->ports[PORT_CLIENT]->is_relayed)
+        return m->state == STATE_NOT_STARTED ? CAUSE_NOT_STARTED : CAUSE_UNWELL;
     if (client == REACH_NONE && (m->is_available || survey_reach_of(m) >= REACH_SILENT))
-        return m->ports[PORT_CLIENT]->is_relayed ? CAUSE_UNWELL : CAUSE_CLIENT_PORT;
+        return CAUSE_CLIENT_PORT;
     if (client == REACH_NONE || client == REACH_CLOSED || client == REACH_SILENT)
         return client == REACH_NONE     ? CAUSE_UNREACHABLE
                : client == REACH_CLOSED ? CAUSE_STOPPED
