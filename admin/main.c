@@ -13,16 +13,23 @@
 #include "lib/util/process/process_one.h"
 #include "lib/util/xmalloc.h"
 
+static int print_completion(const struct ctl_args *args);
+
+static const struct admin_command completion = {
+    .cli = {.use = "completion SHELL",
+            .summary = "Print the completion script for bash, zsh or fish"},
+    .run = print_completion,
+    .args_min = 1,
+    .args_max = 1,
+    .runs_on_copy = true,
+};
+
 static const struct ctl_command *const commands[] = {
-    &admin_init.cli,           &admin_join.cli,
-    &admin_leave.cli,          &admin_remove.cli,
-    &admin_renumber.cli,       &admin_reset.cli,
-    &admin_rescue.cli,         &admin_backup.cli,
-    &admin_restore.cli,        &admin_secure.cli,
-    &admin_adopt.cli,          &admin_token.cli,
-    &admin_cert.cli,           &admin_ca.cli,
-    &admin_status.cli,         &admin_doctor.cli,
-    &admin_reset_password.cli, NULL,
+    &admin_init.cli,           &admin_join.cli,   &admin_leave.cli,  &admin_remove.cli,
+    &admin_renumber.cli,       &admin_reset.cli,  &admin_rescue.cli, &admin_backup.cli,
+    &admin_restore.cli,        &admin_secure.cli, &admin_adopt.cli,  &admin_token.cli,
+    &admin_cert.cli,           &admin_ca.cli,     &admin_status.cli, &admin_doctor.cli,
+    &admin_reset_password.cli, &admin_setup.cli,  &completion.cli,   NULL,
 };
 
 static const struct admin_command top = {
@@ -53,6 +60,22 @@ static const struct ctl_flag globals[] = {
      .usage = "output format: simple or json"},
     {0},
 };
+
+static const struct ctl_help_conf completed = {
+    .program = "conclave", .root = &top.cli, .globals = globals};
+
+static int print_completion(const struct ctl_args *args)
+{
+    if (strcmp(args->argv[0], "bash") == 0)
+        ctl_help_completion_bash(stdout, &completed, true);
+    else if (strcmp(args->argv[0], "zsh") == 0)
+        ctl_help_completion_zsh(stdout, &completed, true);
+    else if (strcmp(args->argv[0], "fish") == 0)
+        ctl_help_completion_fish(stdout, &completed, true);
+    else
+        return admin_fail_usage("the shell must be bash, zsh or fish");
+    return 0;
+}
 
 /* "token create"; free(). */
 static char *command_name(const struct ctl_args *args)
@@ -211,7 +234,7 @@ static int run_from_table(int argc, char **argv)
     return admin_output_close(r < 0 ? r : run(&args, name));
 }
 
-/* These have flags of their own kind, and need neither root nor systemd. */
+/* For a command that has flags of its own kind, and needs neither root nor systemd. */
 static int run_standalone(int (*command)(int argc, char **argv), int argc, char **argv)
 {
     int r;
@@ -229,8 +252,11 @@ int main(int argc, char **argv)
     signal(SIGPIPE, SIG_IGN);
     if (in_pod())
         return run_from_table(argc, argv);
-    if (argc > 1 && strcmp(argv[1], "setup") == 0)
-        return run_standalone(setup_run, argc, argv);
+    if (argc > 1 && strcmp(argv[1], "__complete") == 0) {
+        ctl_help_complete(stdout, &completed, true, (const char *const *)argv + 2,
+                          (size_t)argc - 2);
+        return 0;
+    }
     if (argc > 1 && strcmp(argv[1], "restore") == 0 && restore_is_unmanaged(argc - 1, argv + 1))
         return run_standalone(restore_unmanaged, argc, argv);
     return run_from_table(argc, argv);

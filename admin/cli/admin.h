@@ -31,12 +31,11 @@ extern const struct admin_command admin_status, admin_doctor, admin_reset_passwo
 extern const struct admin_command admin_init, admin_join, admin_leave, admin_remove, admin_rescue,
     admin_restore;
 extern const struct admin_command admin_renumber, admin_reset;
-extern const struct admin_command admin_secure, admin_backup;
+extern const struct admin_command admin_secure, admin_backup, admin_setup;
 extern const struct admin_command admin_adopt, admin_pod_restore;
 extern const struct admin_command admin_token, admin_cert, admin_ca;
 
-/* These parse their own flags, and return as admin_command.run does. argv[0] is the command. */
-int setup_run(int argc, char **argv);
+/* It parses its own flags, and returns as admin_command.run does. argv[0] is the command. */
 int restore_unmanaged(int argc, char **argv);
 /* False on a managed host, and on one without a configuration unless the flags describe a member. */
 bool restore_is_unmanaged(int argc, char **argv);

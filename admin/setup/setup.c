@@ -3,7 +3,7 @@
  * so setup never leaves a configuration that the member refuses. The same line may be run again.
  * This file has the dialog and the installation; setup_file.c has the text.
  */
-#include <getopt.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,7 +13,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/config.h"
 #include "admin/host/system.h"
-#include "lib/conf/conf.h"
+#include "admin/setup/protection.h"
 #include "lib/util/xmalloc.h"
 #include "admin/setup/setup_file.h"
 #include "lib/datadir/layout.h"
@@ -21,70 +21,43 @@
 #include "lib/util/cluster/hosts.h"
 #include "lib/settings/settings.h"
 
-static const char usage[] =
-    "Usage: conclave setup [flags] [NAME=]HOST...\n"
-    "\n"
-    "Writes the configuration of a cluster whose data is kept on these hosts. Run the same command\n"
-    "on every machine; unlisted machines run only a proxy. Without hosts, setup prompts for them.\n"
-    "\n"
-    "  --name NAME      name of the cluster, which should be unique (default conclave)\n"
-    "  --encrypt=false  do not use TLS between the members\n"
-    "  --data-dir DIR   data directory; conclave.service gets write access to it\n"
-    "  --join           join a running cluster, after conclavectl member add\n"
-    "  --output FILE    file to write (default " ADMIN_CONFIG ")\n"
-    "  --force          modify an existing file that differs; a backup copy is kept\n";
-
 /* ---- what is wanted ---- */
 
-/* Unlike lib/cli, getopt accepts one dash and abbreviations, which scripts may use. */
-static int read_flags(struct setup *s, int argc, char **argv, bool *ret_help)
+static const char *text_flag(const struct ctl_args *args, const char *name)
 {
-    static const struct option options[] = {
-        {"name", required_argument, NULL, 'n'},     {"encrypt", optional_argument, NULL, 'e'},
-        {"data-dir", required_argument, NULL, 'd'}, {"join", no_argument, NULL, 'j'},
-        {"output", required_argument, NULL, 'o'},   {"force", no_argument, NULL, 'f'},
-        {"help", no_argument, NULL, 'h'},           {0},
-    };
-    int flag;
+    return ctl_args_given(args, name) ? ctl_args_string(args, name) : NULL;
+}
 
-    while ((flag = getopt_long_only(argc, argv, "", options, NULL)) != -1) {
-        switch (flag) {
-        case 'n':
-            s->name = optarg;
-            break;
-        case 'e':
-            s->encrypt_given = true;
-            if (conf_parse_bool(optarg != NULL ? optarg : "true", &s->encrypt) < 0)
-                return admin_fail("--encrypt is true or false");
-            break;
-        case 'd':
-            s->data_dir = optarg;
-            if (!admin_unit_can_name(optarg))
-                return admin_fail("--data-dir must be an absolute path without \", \\ and %%");
-            break;
-        case 'j':
-            s->join = true;
-            break;
-        case 'o':
-            s->output = optarg;
-            break;
-        case 'f':
-            s->force = true;
-            break;
-        default:
-            fputs(usage, flag == 'h' ? stdout : stderr);
-            *ret_help = flag == 'h';
-            return ADMIN_EXIT_USAGE;
-        }
-    }
-    return 0;
+static int read_flags(struct setup *s, const struct ctl_args *args)
+{
+    s->name = text_flag(args, "name");
+    s->data_dir = text_flag(args, "data-dir");
+    s->certs = text_flag(args, "certs");
+    s->output =
+        ctl_args_given(args, "output") ? text_flag(args, "output") : admin_path(ADMIN_CONFIG);
+    s->encrypt = ctl_args_bool(args, "encrypt");
+    s->encrypt_given = ctl_args_given(args, "encrypt");
+    s->insecure = ctl_args_bool(args, "insecure");
+    s->join = ctl_args_bool(args, "join");
+    s->force = ctl_args_bool(args, "force");
+    if (strcmp(s->output, admin_path(ADMIN_CONFIG)) == 0)
+        s->state_dir = admin_path(ADMIN_STATE_DIR);
+    if (s->data_dir != NULL && !admin_unit_can_name(s->data_dir))
+        return admin_fail("--data-dir must be an absolute path without \", \\ and %%");
+    if (s->certs == NULL)
+        return 0;
+    if (s->insecure || !s->encrypt)
+        return admin_fail_usage("--certs takes neither --insecure nor --encrypt=false");
+    if (*s->certs != '/')
+        return admin_fail_usage("--certs must be an absolute path");
+    return protection_check_files(s->certs, s->state_dir != NULL);
 }
 
 /* Without a name in front, a word that is no address may be a flag's value or a command. */
 static int add_host(struct setup *s, const char *word, bool is_bare[HOSTS_MAX])
 {
-    static const char *const stray[] = {"true", "false",   "yes",  "no",    "on",  "off",
-                                        "help", "encrypt", "join", "force", "name"};
+    static const char *const stray[] = {"true", "false",   "yes",  "no",    "on",   "off",
+                                        "help", "encrypt", "join", "force", "name", "insecure"};
     CLEANUP(freep) char *named = xasprintf("n%zu=%s", s->hosts.count + 1, word);
     CLEANUP(freep) char *why = NULL;
 
@@ -100,8 +73,10 @@ static int add_host(struct setup *s, const char *word, bool is_bare[HOSTS_MAX])
     return 0;
 }
 
-static int add_hosts(struct setup *s, char *words, bool is_bare[HOSTS_MAX])
+static int add_hosts(struct setup *s, const char *text, bool is_bare[HOSTS_MAX])
 {
+    CLEANUP(freep) char *copy = xstrdup(text);
+    char *words = copy;
     const char *word;
     int status = 0;
 
@@ -143,49 +118,22 @@ static int check_hosts(const struct hosts *hosts, const bool is_bare[HOSTS_MAX],
     return 0;
 }
 
-/* The end of the input counts as an empty answer. */
-static char *ask(const char *question)
+static int ask_for_hosts(struct setup *s, bool is_bare[HOSTS_MAX])
 {
     CLEANUP(freep) char *line = NULL;
-    size_t size = 0;
-
-    printf("%s ", question);
-    fflush(stdout);
-    if (getline(&line, &size, stdin) < 0)
-        return xstrdup("");
-    line[strcspn(line, "\r\n")] = '\0';
-    return xstrdup(line + strspn(line, " \t"));
-}
-
-static int ask_for_encryption(struct setup *s)
-{
-    CLEANUP(freep) char *answer = ask("Encrypt between them? [Y/n]");
-
-    if (*answer == '\0')
-        return 0;
-    s->encrypt_given = true;
-    s->encrypt = strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0;
-    if (s->encrypt || strcasecmp(answer, "n") == 0 || strcasecmp(answer, "no") == 0)
-        return 0;
-    return admin_fail("\"%s\" is neither yes nor no; all hosts go on one line", answer);
-}
-
-static int interview(struct setup *s, bool is_bare[HOSTS_MAX])
-{
-    CLEANUP(freep) char *hosts = ask("Which hosts keep the data? (one, three or five addresses)");
-    int status = add_hosts(s, hosts, is_bare);
     struct stat input;
+    size_t size = 0;
     char word[81];
 
-    if (status == 0 && s->hosts.count == 0)
+    fputs("Which hosts keep the data? (one, three or five addresses) ", stderr);
+    if (getline(&line, &size, stdin) >= 0 && add_hosts(s, line, is_bare) < 0)
+        return -1;
+    if (s->hosts.count == 0)
         return admin_fail("no host was given; see conclave setup --help");
-    if (status == 0 && !s->encrypt_given)
-        return ask_for_encryption(s);
-    /* No further question would notice a list with one host per line. */
-    if (status == 0 && fstat(STDIN_FILENO, &input) == 0 && !S_ISCHR(input.st_mode) &&
-        !S_ISSOCK(input.st_mode) && scanf("%80s", word) == 1)
+    if (fstat(STDIN_FILENO, &input) == 0 && !S_ISCHR(input.st_mode) && !S_ISSOCK(input.st_mode) &&
+        scanf("%80s", word) == 1)
         return admin_fail("\"%s\" follows the answer; all hosts go on one line", word);
-    return status;
+    return 0;
 }
 
 /* ---- the file ---- */
@@ -196,18 +144,52 @@ struct draft {
     struct settings settings;
 };
 
-static int read_back(const struct setup *s, const char *path, struct settings *ret)
+static int load(const struct setup *s, const char *path, struct settings *ret,
+                struct settings_error *ret_error)
 {
     CLEANUP(freep) char *state =
         s->state_dir != NULL ? xasprintf("STATE_DIRECTORY=%s", s->state_dir) : NULL;
     char *argv[] = {"conclave", "--config-file", (char *)path, NULL}, *env[] = {state, NULL};
-    CLEANUP(settings_error_fini) struct settings_error error = {0};
     enum settings_action action;
 
-    if (settings_load(ret, 3, argv, env, &action, &error) < 0 ||
-        (!ret->is_outside && drift_check(ret, true, &error) < 0))
+    return settings_load(ret, 3, argv, env, &action, ret_error);
+}
+
+static int read_back(const struct setup *s, const char *path, struct settings *ret)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+
+    if (load(s, path, ret, &error) < 0 || (!ret->is_outside && drift_check(ret, true, &error) < 0))
         return admin_fail("%s", error.text);
     return 0;
+}
+
+/* Only the command that opens a cluster needs --insecure, and not each later change of its list. */
+static bool was_open(const struct draft *d)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(settings_fini) struct settings old = {0};
+
+    return d->file.exists && !(d->file.starts_over && d->file.is_changed) &&
+           load(d->setup, d->setup->output, &old, &error) == 0 &&
+           protection_of(&old) == PROTECTION_NONE;
+}
+
+static int check_protection(const struct draft *d)
+{
+    const struct setup *s = d->setup;
+
+    if (s->certs != NULL && protection_check_certificates(&d->settings) < 0)
+        return -1;
+    if (protection_of(&d->settings) != PROTECTION_NONE || s->insecure)
+        return 0;
+    if (s->certs != NULL)
+        return admin_fail("%s has a listen URL on the network that is not https; change it first",
+                          s->output);
+    if (was_open(d))
+        return 0;
+    return admin_fail_usage(
+        "anybody who reaches these hosts could read and write all keys. Give certificates with --certs (docs/static-clusters.md), or use conclave init, which makes them. To run without, add --insecure");
 }
 
 static int check_draft(void *user, const char *path)
@@ -218,7 +200,7 @@ static int check_draft(void *user, const char *path)
     if (d->file.exists && d->file.is_changed && !s->force)
         return admin_fail("%s exists and says something else; edit it, or change it with --force",
                           s->output);
-    if (read_back(s, path, &d->settings) < 0)
+    if (read_back(s, path, &d->settings) < 0 || check_protection(d) < 0)
         return -1;
     if (s->data_dir != NULL && s->state_dir != NULL &&
         (!d->settings.is_outside || d->settings.awaited != NULL)) {
@@ -231,34 +213,58 @@ static int check_draft(void *user, const char *path)
     return d->file.is_changed ? 0 : 1;
 }
 
-static void report_members(const struct setup *s, const struct settings *settings,
-                           const enum host_place places[HOSTS_MAX])
-{
-    bool has_tls = settings_bool(settings, "peer-auto-tls") ||
-                   *settings_text(settings, "peer-cert-file") != '\0';
+/* ---- the result ---- */
 
-    printf("Cluster \"%s\", %s between its members:\n",
-           settings_text(settings, "initial-cluster-token"), has_tls ? "with TLS" : "WITHOUT TLS");
-    for (size_t i = 0; i < s->hosts.count; i++)
-        printf("  %s  %s%s\n", s->hosts.list[i].name, s->hosts.list[i].address,
-               places[i] == HOST_IS_UNKNOWN ? "  (this name does not resolve)" : "");
+/* The configuration stands without the timer, as on a host without systemd. */
+static void enable_backups(void)
+{
+    CLEANUP(freep) char *state = admin_unit_property(UNIT_BACKUP_TIMER, "UnitFileState");
+    CLEANUP(freep) char *why = NULL;
+    int r;
+
+    if (strcmp(state, "enabled") == 0 || strcmp(state, "masked") == 0)
+        return;
+    admin_catch_begin();
+    r = admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER);
+    why = admin_catch_end();
+    if (r < 0)
+        admin_warn("the daily backups do not run: %s", why);
 }
 
-static void report_next(const struct setup *s, const struct settings *settings)
+static void describe_members(struct buf *out, const struct draft *d,
+                             const enum host_place places[HOSTS_MAX])
+{
+    static const char *const protections[] = {
+        [PROTECTION_NONE] = "is INSECURE: anybody who reaches its ports can get at all keys",
+        [PROTECTION_LOOPBACK] = "is open only to this machine",
+        [PROTECTION_CERTIFICATES] = "requires certificates of clients and members",
+    };
+    const struct hosts *hosts = &d->setup->hosts;
+
+    buf_appendf(out, "Cluster \"%s\" %s. Its members:\n",
+                settings_text(&d->settings, "initial-cluster-token"),
+                protections[protection_of(&d->settings)]);
+    for (size_t i = 0; i < hosts->count; i++)
+        buf_appendf(out, "  %s  %s%s\n", hosts->list[i].name, hosts->list[i].address,
+                    places[i] == HOST_IS_UNKNOWN ? "  (this name does not resolve)" : "");
+}
+
+static void describe_next(struct buf *out, const struct setup *s, const struct settings *settings)
 {
     if (s->hosts.count % 2 == 0)
-        printf("Note: %zu members survive no more failures than %zu.\n", s->hosts.count,
-               s->hosts.count - 1);
+        buf_appendf(out, "Note: %zu members survive no more failures than %zu.\n", s->hosts.count,
+                    s->hosts.count - 1);
     if (settings->is_outside)
-        printf("This host has none of these addresses: it runs only the proxy.\n");
+        buf_appendf(out, "This host has none of these addresses: it runs only the proxy.");
     else
-        printf("This host is member %s, with the peer URL %s.\n", settings_text(settings, "name"),
-               settings_text(settings, "initial-advertise-peer-urls"));
+        buf_appendf(out, "This host is member %s, with the peer URL %s.",
+                    settings_text(settings, "name"),
+                    settings_text(settings, "initial-advertise-peer-urls"));
     if (settings->awaited != NULL)
-        printf("Note: the member's unit will wait, because %s.\n", settings->awaited);
+        buf_appendf(out, "\nNote: the member's unit will wait, because %s.", settings->awaited);
     if (s->state_dir != NULL)
-        printf("Next: %ssystemctl start conclave conclave-proxy\n",
-               s->data_dir != NULL ? "systemctl daemon-reload; " : "");
+        buf_appendf(out, "\nNext: %ssystemctl start conclave conclave-proxy",
+                    s->data_dir != NULL ? "systemctl daemon-reload; " : "");
 }
 
 static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
@@ -266,6 +272,7 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
     const struct setup *s = d->setup;
     struct config_file file = {.path = s->output, .check = check_draft, .user = d};
     CLEANUP(freep) char *why = NULL, *copy = NULL;
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
 
     if (setup_file_make(s, &d->file, &why) < 0)
         return admin_fail("%s", why);
@@ -273,32 +280,33 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
     file.with_copy = d->file.exists;
     if (config_file_install(&file, &copy) < 0)
         return -1;
+    admin_changed(d->file.is_changed);
+    if (s->state_dir != NULL && (!d->settings.is_outside || d->settings.awaited != NULL))
+        enable_backups();
     if (copy != NULL)
-        printf("The old file is kept as %s.\n", copy);
-    printf("Wrote %s%s.\n", s->output, d->file.is_changed ? "" : " before; it is unchanged");
-    report_members(s, &d->settings, places);
-    if (d->file.notes.len != 0)
-        fwrite(d->file.notes.data, 1, d->file.notes.len, stdout);
-    report_next(s, &d->settings);
-    return 0;
+        buf_appendf(&out, "The old file is kept as %s.\n", copy);
+    buf_appendf(&out, "Wrote %s%s.\n", s->output,
+                d->file.is_changed ? "" : " before; it is unchanged");
+    describe_members(&out, d, places);
+    buf_append(&out, d->file.notes.data, d->file.notes.len);
+    describe_next(&out, s, &d->settings);
+    return admin_result(json_pack("{sb sb}", "is_member", !d->settings.is_outside, "insecure",
+                                  protection_of(&d->settings) == PROTECTION_NONE),
+                        "%.*s", (int)out.len, (const char *)out.data);
 }
 
-int setup_run(int argc, char **argv)
+static int run(const struct ctl_args *args)
 {
-    struct setup s = {.output = admin_path(ADMIN_CONFIG), .encrypt = true};
+    struct setup s = {0};
     struct draft draft = {.setup = &s};
     enum host_place places[HOSTS_MAX];
-    bool is_bare[HOSTS_MAX] = {false}, wants_help = false;
-    int status = read_flags(&s, argc, argv, &wants_help);
+    bool is_bare[HOSTS_MAX] = {false};
+    int status = read_flags(&s, args);
 
-    if (wants_help)
-        return 0;
-    if (strcmp(s.output, admin_path(ADMIN_CONFIG)) == 0)
-        s.state_dir = admin_path(ADMIN_STATE_DIR);
-    for (int i = optind; status == 0 && i < argc; i++)
-        status = add_hosts(&s, argv[i], is_bare);
+    for (size_t i = 0; status == 0 && i < args->argc; i++)
+        status = add_hosts(&s, args->argv[i], is_bare);
     if (status == 0 && s.hosts.count == 0)
-        status = interview(&s, is_bare);
+        status = ask_for_hosts(&s, is_bare);
     if (status == 0)
         status = check_hosts(&s.hosts, is_bare, places);
     if (status == 0)
@@ -307,3 +315,36 @@ int setup_run(int argc, char **argv)
     setup_file_fini(&draft.file);
     return status;
 }
+
+#define FLAG(flag, kind, value, text)                                                              \
+    {                                                                                              \
+        .name = (flag), .type = CTL_FLAG_##kind, .initial = (value), .usage = (text)               \
+    }
+static const struct ctl_flag flags[] = {
+    FLAG("certs", STRING, "",
+         "directory with ca.pem, host.pem, host.key, peer-ca.pem, peer.pem and peer.key"),
+    FLAG("insecure", BOOL, "false",
+         "run without certificates, open to anybody who reaches the ports"),
+    FLAG("encrypt", BOOL, "true",
+         "with --insecure: encrypt between the members, unverified; on unless =false"),
+    FLAG("name", STRING, "conclave", "name of the cluster, which should be unique"),
+    FLAG("data-dir", STRING, "", "data directory; conclave.service gets write access to it"),
+    FLAG("join", BOOL, "false", "join a running cluster that has added this member"),
+    FLAG("output", STRING, ADMIN_CONFIG, "file to write"),
+    FLAG("force", BOOL, "false", "modify an existing file that differs; a backup copy is kept"),
+    {0},
+};
+
+/* With --output it needs neither root nor systemd, so it does not take the host's lock. */
+const struct admin_command admin_setup = {
+    .cli =
+        {.use = "setup [NAME=]HOST...",
+         .summary = "Write the configuration of a cluster whose data is kept on these hosts",
+         .description =
+             "Run the same command on every machine; unlisted machines run only a proxy. A cluster on the\n"
+             "network needs --certs or --insecure. Members get daily backups. Without hosts, it asks for them.",
+         .flags = flags},
+    .run = run,
+    .args_max = SIZE_MAX,
+    .runs_on_copy = true,
+};

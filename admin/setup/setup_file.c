@@ -8,6 +8,8 @@
 #include <unistd.h>
 #include "admin/host/config.h"
 #include "admin/host/yaml_edit.h"
+#include "admin/setup/protection.h"
+#include "lib/survey/pool.h"
 #include "lib/util/xmalloc.h"
 #include "lib/datadir/layout.h"
 #include "lib/settings/settings.h"
@@ -27,13 +29,25 @@ void setup_file_fini(struct setup_file *file)
     buf_fini(&file->notes);
 }
 
+static void add_certificate(struct buf *text, const char *dir, size_t index)
+{
+    const struct certs_file *file = &certs_files[index];
+    const char *block = setting_defs[settings_find(file->setting)].yaml, *dot = strchr(block, '.');
+    CLEANUP(freep) char *key = xasprintf("  %s", dot + 1);
+    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, file->name);
+
+    if (index % (CERTS_FILE_COUNT / 2) == 0)
+        buf_appendf(text, "%.*s:\n  client-cert-auth: true\n", (int)(dot - block), block);
+    yaml_add(text, key, path);
+}
+
 static char *make_new(const struct setup *s)
 {
     struct buf b = BUF_INIT;
 
     buf_appendf(
         &b,
-        "# The same on every host. Every flag of `conclave --help` may be added as a key.\ncluster:\n");
+        "# The same on every host. Every flag of conclave help flags may be added as a key.\ncluster:\n");
     yaml_add(&b, "  name", s->name != NULL ? s->name : DEFAULT_NAME);
     yaml_add(&b, "  encrypt", s->encrypt ? "true" : "false");
     buf_appendf(&b, "  members:\n");
@@ -45,6 +59,8 @@ static char *make_new(const struct setup *s)
         yaml_add(&b, "data-dir", s->data_dir);
     if (s->join)
         yaml_add(&b, "initial-cluster-state", "existing");
+    for (size_t i = 0; s->certs != NULL && i < CERTS_FILE_COUNT; i++)
+        add_certificate(&b, s->certs, i);
     buf_append(&b, CONFIG_DEFAULTS, sizeof(CONFIG_DEFAULTS));
     return (char *)b.data;
 }
@@ -173,11 +189,11 @@ static void set_compaction(struct editor *e)
 
 /* Hosts bootstrap together only if these agree, so there the command alone decides them, whatever
  * an earlier attempt has left on this host. */
-static void set_identity(struct editor *e, bool has_data)
+static void set_identity(struct editor *e)
 {
     const struct setup *s = e->setup;
     const char *name = old_value(e, "cluster-name"), *encrypt = old_value(e, "cluster-encrypt");
-    bool starts_over = s->force && !s->join && !has_data;
+    bool starts_over = e->file->starts_over;
 
     if (s->name != NULL || starts_over || old_value(e, "cluster-members") == NULL) {
         if (s->name == NULL && name != NULL && strcmp(name, DEFAULT_NAME) != 0)
@@ -196,22 +212,33 @@ static void set_identity(struct editor *e, bool has_data)
     }
 }
 
+static void set_certificates(struct editor *e)
+{
+    FOR_EACH(file, certs_files, CERTS_FILE_COUNT) {
+        CLEANUP(freep) char *path = xasprintf("%s/%s", e->setup->certs, file->name);
+
+        set(e, file->setting, path);
+    }
+    set(e, "client-cert-auth", "true");
+    set(e, "peer-client-cert-auth", "true");
+}
+
 static void change(struct editor *e, bool has_data)
 {
     const struct setup *s = e->setup;
     const char *state = old_value(e, "initial-cluster-state");
 
-    set_identity(e, has_data);
+    set_identity(e);
     set_members(e, has_data);
     drop_overrides(e, has_data);
     if (s->data_dir != NULL)
         set(e, "data-dir", s->data_dir);
+    if (s->certs != NULL)
+        set_certificates(e);
     if (s->join)
         set(e, "initial-cluster-state", "existing");
     else if (s->force && !has_data && state != NULL && strcmp(state, "existing") == 0)
         drop(e, "initial-cluster-state", "--join is not given");
-    if (s->force && old_value(e, "cors") == NULL)
-        edit(e, "cors", "[]");
     set_compaction(e);
 }
 
@@ -268,6 +295,7 @@ int setup_file_make(const struct setup *s, struct setup_file *file, char **ret_w
     if (file->exists)
         read_old(&e);
     data = find_data(&e);
+    file->starts_over = s->force && !s->join && data == NULL;
     objection = find_objection(&e, data);
     if (objection == NULL && file->exists && e.why == NULL)
         change(&e, data != NULL);

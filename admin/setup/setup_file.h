@@ -8,15 +8,16 @@
 
 struct setup {
     struct hosts hosts;
-    const char *name, *data_dir; /* NULL: not given */
+    const char *name, *data_dir, *certs; /* NULL: not given */
     const char *output;
     const char *state_dir; /* of the unit that reads `output`; NULL: unknown */
-    bool encrypt, encrypt_given, join, force;
+    bool encrypt, encrypt_given, insecure, join, force;
 };
 
 struct setup_file {
     char *text;
     bool exists, is_changed; /* the file at `output` */
+    bool starts_over;        /* It is for a new cluster, whatever the old file was for. */
     struct buf notes;        /* lines for the operator */
 };
 

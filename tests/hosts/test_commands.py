@@ -234,7 +234,7 @@ def second_rescue_gives_way(s):
 # ---- clusters of conclave setup ----
 
 def setup_cluster_is_not_overwritten(s):
-    at_once(s.hosts, lambda host: host.sh("conclave setup 10.0.0.1 10.0.0.2 10.0.0.3; "
+    at_once(s.hosts, lambda host: host.sh("conclave setup --insecure 10.0.0.1 10.0.0.2 10.0.0.3; "
                                           "systemctl start conclave conclave-proxy"))
     for host in s.hosts:
         host.wait("conclavectl put greeting hello")
@@ -273,7 +273,7 @@ def setup_cluster_shrinks(s):
 
 def set_up_with_a_write_that_n3_misses(s):
     at_once(s.hosts, lambda host: host.sh("conclave leave --force --yes"))
-    at_once(s.hosts, lambda host: host.sh("conclave setup 10.0.0.1 10.0.0.2 10.0.0.3; "
+    at_once(s.hosts, lambda host: host.sh("conclave setup --insecure 10.0.0.1 10.0.0.2 10.0.0.3; "
                                           "systemctl start conclave conclave-proxy"))
     s.n3.wait("conclavectl --admin member list | grep -c //10.0.0.*:2379 | grep -x 3")
     s.n3.sh("systemctl stop conclave")

@@ -14,6 +14,7 @@ from tests.hosts.workspace import shell
 from tests.lib import expect, expect_in
 
 RESTART_IN_TURN = "/usr/libexec/conclave/restart-in-turn"
+CERTS = "--certs /etc/conclave/tls"
 
 
 class Site(machines.Site):
@@ -21,6 +22,7 @@ class Site(machines.Site):
         super().__init__(groups, ["n1", "n2", "n3", "app"])
         self.members = self.hosts[:3]
         self.book, self.operations = Runbook(self.hosts, "static-clusters.md"), Runbook(self.hosts)
+        self.book.values[CERTS] = "--insecure"  # until it gets certificates
 
     def wait_until_whole(self):
         for member in self.members:
@@ -80,6 +82,8 @@ def cluster_forms(s):
     expect("the member's unit is not skipped on the application host", s.app.show("ActiveState") == "inactive")
     expect_in("root:conclave 640\nconclave:conclave 700",
               s.n1.sh("stat -c '%U:%G %a' /etc/conclave/conclave.yml /var/lib/conclave"))
+    expect("the hosts with daily backups", [host for host in s.hosts if host.show("ActiveState", "conclave-backup.timer") == "active"],
+           s.members)
     s.load = Load(s.app, s.members)
 
 
@@ -217,6 +221,8 @@ def certificates_are_required(s):
     for host in s.hosts:
         host.receive(s.n1.root / "root/certs" / host.address, "/root/tls")
     s.book.follow("Use your own certificates", 1)
+    del s.book.values[CERTS]
+    s.book.follow("Without certificates")
     s.app.wait("conclavectl get greeting | grep hello")
     for address in ("127.0.0.1", s.n1.address):
         curl = f"curl -fsS --cacert tls/ca.pem https://{address}:2379/version"
@@ -259,7 +265,7 @@ def own_certificates_give_way_to_managed_ones(s):
 
 
 def data_lives_on_another_disk(s):
-    s.app.sh("conclave setup --force --data-dir /srv/data 10.0.0.4; systemctl daemon-reload; systemctl start conclave")
+    s.app.sh("conclave setup --insecure --force --data-dir /srv/data 10.0.0.4; systemctl daemon-reload; systemctl start conclave")
     s.app.wait_for_status("member 1 of 1")
     s.app.sh("systemctl stop conclave; mv /srv/data /srv/late; if systemctl start conclave; then false; fi; mv /srv/late /srv/data")
     s.app.wait("systemctl is-active conclave")

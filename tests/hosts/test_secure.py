@@ -25,7 +25,7 @@ def open_cluster_runs(s):
     def start(host):
         host.boot()
         host.install()
-        host.sh(f"""conclave setup --name "our shop" --encrypt=false n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+        host.sh(f"""conclave setup --insecure --name "our shop" --encrypt=false n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
                     sed -i 's/^cluster:$/&\\n  spares: {{spare: 10.0.0.4}}/' {CONFIG}
                     printf '{OWN_LINES}' >>{CONFIG}
                     systemctl start conclave conclave-proxy""")

@@ -210,7 +210,7 @@ listen-client-urls: http://{m.address}:2379,http://127.0.0.1:2379
 advertise-client-urls: http://{m.address}:2379
 EOF
 systemctl start conclave"""))
-    s.app.sh("conclave setup --encrypt=false 10.0.0.1 10.0.0.2 10.0.0.3; systemctl start conclave-proxy")
+    s.app.sh("conclave setup --insecure --encrypt=false 10.0.0.1 10.0.0.2 10.0.0.3; systemctl start conclave-proxy")
     at_once(s.hosts, lambda host: host.wait("conclavectl endpoint health"))
     s.load = Load(s.app, s.members)
 

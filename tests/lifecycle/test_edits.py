@@ -32,7 +32,7 @@ class Host(Machine):
         return [*self.prefix, self.cluster.target.program, "--config-file", self.file]
 
     def setup(self, hosts, *flags):
-        command = [*self.prefix, self.cluster.target.program, "setup", "--force", "--output", self.file, *flags]
+        command = [*self.prefix, self.cluster.target.program, "setup", "--insecure", "--force", "--output", self.file, *flags]
         is_new = not os.path.exists(self.file)
         subprocess.run([*command, *hosts], capture_output=True, check=True)
         if is_new:

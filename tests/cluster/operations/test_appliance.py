@@ -173,7 +173,7 @@ def test_setup_and_check_config(target):
                              ["same address", "::1", "0::1"], ["link-local", "fe80::1"],
                              ["without scheme", "127.0.0.1:2379"], ["given twice", "a=::1", "a=127.0.0.2"]):
             must(1, text, *setup, *hosts)
-        must(0, "member n2, with the peer URL http://", *setup, answers="127.0.0.2, 127.0.0.1 127.0.0.3\r\nno\r\n")
+        must(0, "member n2, with the peer URL http://", *setup, "--encrypt=false", answers="127.0.0.2, 127.0.0.1 127.0.0.3\r\n")
         must(0, "member n2", *setup, "--encrypt=false", "127.0.0.2", "127.0.0.1", "127.0.0.3")
         must(0, "is valid", config, "--check-config")
         with open("c.yml", "r+") as f:  # as a release without automatic compaction wrote it
