@@ -85,14 +85,16 @@ def test_cluster_is_closed_and_commands_can_be_repeated():
         expect_in("user name is empty", n1.anonymous_put())
         tokens = n1.token_ids()
         again = n1.result("init", "--no-auth")
-        expect("the repetition", (again["auth"], again["changed"], "member_token" in again, n1.token_ids()), (True, False, False, tokens))
+        expect("the repetition", (again["auth"], again["changed"], "member_token" in again, n1.token_ids()),
+               (True, False, False, tokens))
 
         expect_in("a token is required", n2.result("join", *n2.where, status=2)["error"])
         joins = (n2, n2.where, first), (app, ("--proxy", "--name", "app"), made["proxy_token"])
         for host, flags, token in joins:
             expect("the first join", host.result("join", *flags, typed=token + "\n")["changed"], True)
             certificates = host.certificates()
-            expect("the second join", (host.result("join", *flags, typed=token)["changed"], host.certificates()), (False, certificates))
+            expect("the second join", (host.result("join", *flags, typed=token)["changed"], host.certificates()),
+                   (False, certificates))
             expect_in("user name is empty", host.anonymous_put())
         expect_in("used up", n3.result("join", *n3.where, typed=first, status=1)["error"])
         expect(f"whether the terminal shows {second}", second in n3.at_terminal(second, "join", *n3.where), False)
