@@ -7,19 +7,19 @@ import {runStream} from './stream.js';
 const PROGRESS_MS = 20;
 
 /** @typedef {import('./ranges.js').Range} Range */
-/** @typedef {(kv: {key: string, mod_revision: string}) => unknown} OnDeleted ends the watch by returning false */
+/** @typedef {(kv: {key: string, mod_revision: string}, previous: any) => unknown} OnDeleted ends the watch by returning false */
 
 /**
- * @param {Range[]} ranges @param {bigint} after @param {OnDeleted} onDeleted
+ * @param {Range[]} ranges @param {bigint} after @param {boolean} withPrevious @param {OnDeleted} onDeleted
  * @param {(revision: bigint) => unknown} onProgress all deletions up to it are reported; ends the watch by returning false
  * @param {AbortSignal} signal @returns {Promise<bigint>} the revision of a compaction that has canceled the watch, or 0
  */
-function watchDeletions(ranges, after, onDeleted, onProgress, signal) {
-  const watches = ranges.map((range) => ({...toRequest(range), start_revision: String(after + 1n), filters: ['NOPUT'], fragment: true}));
+function watchDeletions(ranges, after, withPrevious, onDeleted, onProgress, signal) {
+  const watches = ranges.map((range) => ({...toRequest(range), start_revision: String(after + 1n), filters: ['NOPUT'], prev_kv: withPrevious, fragment: true}));
   let created = 0;
   return runStream(watches, (result) => {
     if (result.compact_revision) return BigInt(result.compact_revision);
-    for (const {kv} of result.events ?? []) if (onDeleted(kv) === false) return 0n;
+    for (const {kv, prev_kv: previous} of result.events ?? []) if (onDeleted(kv, previous) === false) return 0n;
     if (result.created) created++;
     if (created < watches.length || result.events) return undefined;
     return onProgress(result.created ? after : BigInt(result.header.revision)) === false ? 0n : undefined;
@@ -29,13 +29,12 @@ function watchDeletions(ranges, after, onDeleted, onProgress, signal) {
 /**
  * Reports the deletions after one revision, up to at least another. It continues after what has been compacted.
  * @param {Range[]} ranges @param {bigint} after @param {bigint} until @param {OnDeleted} onDeleted
- * @param {AbortSignal} signal @returns {Promise<boolean>} whether no revision was missing
+ * @param {AbortSignal} signal
  */
 export async function replayDeletions(ranges, after, until, onDeleted, signal) {
-  if (until <= after) return true;
-  const compacted = await watchDeletions(ranges, after, onDeleted, (revision) => revision < until, signal);
+  if (until <= after) return;
+  const compacted = await watchDeletions(ranges, after, true, onDeleted, (revision) => revision < until, signal);
   if (compacted) await replayDeletions(ranges, compacted - 1n, until, onDeleted, signal);
-  return !compacted;
 }
 
 /** Its watch stays open during the writes, so that a compaction that they cause takes nothing that it needs. */
@@ -60,7 +59,7 @@ export class DeletedSince {
   /** @param {AbortSignal} signal */
   async #follow(signal) {
     try {
-      await watchDeletions(this.ranges, this.revision, ({key}) => this.#keys.add(key), (revision) => {
+      await watchDeletions(this.ranges, this.revision, false, ({key}) => this.#keys.add(key), (revision) => {
         if (revision > this.revision) this.revision = revision;
         this.#onProgress();
       }, signal);

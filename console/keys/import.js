@@ -3,10 +3,9 @@ import {dialog} from '../lib/dialog.js';
 import {facts, field, h, notice} from '../lib/dom.js';
 import {count, plural, size} from '../lib/units.js';
 import {parseExport} from './exchange.js';
-import {SLASH, foldersOf} from './links.js';
+import {commonFolder} from './links.js';
 import {Plan} from './plan.js';
 import {Preview} from './preview.js';
-import {startsWith} from './ranges.js';
 import {Room} from './room.js';
 import {hasDirectory} from './v2.js';
 
@@ -33,10 +32,6 @@ async function planImport(store, file, status, signal) {
   return {api, remark, plan, room: await Room.read(signal)};
 }
 
-/** @param {{key: Uint8Array}[]} entries not empty @returns {Uint8Array} */
-const commonFolder = (entries) =>
-  foldersOf(entries[0].key, SLASH).findLast((folder) => entries.every(({key}) => startsWith(key, folder))) ?? new Uint8Array();
-
 /** @param {Store} store @param {Compared} compared @returns {Promise<HTMLElement | null>} the result, or null if nothing was tried */
 async function applyImport(store, {api, remark, plan, room}) {
   const {create, overwrite, leased} = plan.writes;
@@ -57,7 +52,7 @@ async function applyImport(store, {api, remark, plan, room}) {
       ...preview.draw('No key is deleted, and existing keys keep their leases. A key that changes after this preview is skipped.'),
     ],
     async run(stop) {
-      ({result} = await preview.write({verb: 'Imported', noun: 'import', prefix: commonFolder(plan.wanted), stop}));
+      ({result} = await preview.write({verb: 'Imported', noun: 'import', prefix: commonFolder(plan.wanted.map(({key}) => key)), stop}));
     },
   });
   return result;

@@ -1,7 +1,8 @@
-// Addresses of keys and prefixes, and a key as a row of links to its folders.
+// Addresses of keys and prefixes, and the folders of keys as text and links.
 import {encode, show, showEnd} from '../lib/bytes.js';
 import {address, h} from '../lib/dom.js';
-import {folderOf} from './ranges.js';
+import {count} from '../lib/units.js';
+import {folderOf, startsWith} from './ranges.js';
 
 /** @typedef {{api: string, at?: {revision: bigint}}} Api */
 
@@ -19,6 +20,30 @@ export function foldersOf(key, separator) {
   const folders = [];
   for (let folder = folderOf(key, new Uint8Array(), separator); folder; folder = folderOf(key, folder, separator)) folders.push(folder);
   return folders;
+}
+
+/** @param {Uint8Array[]} keys not empty @returns {Uint8Array} the innermost folder that holds them all */
+export const commonFolder = (keys) => foldersOf(keys[0], SLASH).findLast((folder) => keys.every((key) => startsWith(key, folder))) ?? new Uint8Array();
+
+/**
+ * Accounts for all the keys, as in "200 in /svc/, 1 in /users/, 7 elsewhere".
+ * @param {Uint8Array[]} keys not empty @param {number} limit of folders @param {(folder: Uint8Array) => HTMLElement} draw
+ * @returns {import('../lib/dom.js').Leaf[]}
+ */
+export function folderCounts(keys, limit, draw) {
+  const common = commonFolder(keys);
+  /** @type {Map<string, {folder: Uint8Array, n: number}>} */
+  const folders = new Map();
+  for (const key of keys) {
+    const folder = folderOf(key, common, SLASH) ?? common, id = String(folder);
+    folders.set(id, {folder, n: 1 + (folders.get(id)?.n ?? 0)});
+  }
+  const named = [...folders.values()].sort((a, b) => b.n - a.n).slice(0, limit), rest = named.reduce((left, {n}) => left - n, keys.length);
+  return [
+    ...named.flatMap(({folder, n}, i) => [`${i ? ', ' : ''}${count(n)} ${folder === common && folders.size > 1 ? 'directly in' : 'in'} `,
+      folder.length ? draw(folder) : 'the top level']),
+    rest > 0 && `, ${count(rest)} elsewhere`,
+  ];
 }
 
 /** @param {Uint8Array} key @param {Uint8Array} separator @param {(prefix: Uint8Array) => string} addressOf @returns {HTMLElement} */

@@ -1,11 +1,11 @@
 // The part of a dialog that shows a plan, lets the user choose from it, and writes the choice within the quota.
 import {call} from '../lib/api.js';
-import {show, toBase64} from '../lib/bytes.js';
+import {show, showEnd, toBase64} from '../lib/bytes.js';
 import {badge, button, fill, h, notice} from '../lib/dom.js';
 import {plural} from '../lib/units.js';
 import {namesOf, previewOf, writePages} from './bulk.js';
 import {exportEntries} from './export.js';
-import {addressIn} from './links.js';
+import {addressIn, folderCounts} from './links.js';
 import {Room} from './room.js';
 import {discardSaved, save} from './saved.js';
 
@@ -62,7 +62,9 @@ export class Preview {
       writes.slice(0, LISTED_PER_ACTION).map((write) => /** @type {[Write, HTMLElement]} */ ([write, badge(TONES[action], action)])));
     this.#drawQuota();
     return [refusal, previewOf(listed, this.#choices.reduce((sum, {writes}) => sum + writes.length, 0)),
-      ...this.#choices.map(({box, label}) => h('label', {class: 'check'}, box, label)), this.#quota, h('p', {class: 'muted'}, rules), this.#status];
+      ...this.#choices.flatMap(({box, label, writes}) => [h('label', {class: 'check'}, box, label), writes.length > LISTED_PER_ACTION &&
+        h('p', {class: 'muted'}, folderCounts(writes.map(({key}) => key), LISTED_PER_ACTION, (folder) => h('code', {}, showEnd(folder))))]),
+      this.#quota, h('p', {class: 'muted'}, rules), this.#status];
   }
 
   /** @returns {Write[]} */

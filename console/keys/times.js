@@ -5,6 +5,8 @@ import {formatTime, localZone, parseRevision, parseTime} from './moment.js';
 /** @typedef {{revision: bigint, meaning: string}} Moment with a sentence that says what was understood */
 
 const UNIMPLEMENTED = 12;
+/** In one request. */
+const REVISIONS_MAX = 10000;
 
 export const NO_TIMES = 'This server does not record the times of revisions.';
 
@@ -22,12 +24,17 @@ const formatOldest = (history) => formatTime(Math.ceil(history.oldest_ms / 1000)
 
 /**
  * Each time is just before the recorded one, so that entering it shows a state without that change.
- * @param {(bigint | string)[]} revisions at most 10,000 @param {AbortSignal} [signal]
+ * @param {(bigint | string)[]} revisions @param {AbortSignal} [signal]
  * @returns {Promise<number[] | null>} Unix milliseconds, each 0 if it is unknown; null if the server has no times
  */
 export async function timesOf(revisions, signal) {
-  const response = await times({revisions: revisions.map(String)}, signal);
-  return response && revisions.map((_, i) => Math.max(0, Number(response.times_ms?.[i] ?? 0) - 1));
+  const made = [];
+  for (let start = 0; start < revisions.length; start += REVISIONS_MAX) {
+    const asked = revisions.slice(start, start + REVISIONS_MAX), response = await times({revisions: asked.map(String)}, signal);
+    if (!response) return null;
+    made.push(...asked.map((_, i) => Math.max(0, Number(response.times_ms?.[i] ?? 0) - 1)));
+  }
+  return made;
 }
 
 /** @param {AbortSignal} signal @returns {Promise<bigint>} the oldest revision that can be read; 0 if all can, or the server does not say */
