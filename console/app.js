@@ -1,6 +1,6 @@
 // The frame of the console: header, navigation, and the screen that the address names.
 import {countSaved, discardSaved} from './keys/saved.js';
-import {get, identify, isDenied, listenForInput, revokeToken} from './lib/api.js';
+import {get, identify, isDenied, listenForInput, refreshIdentity, revokeToken} from './lib/api.js';
 import {showName} from './lib/bytes.js';
 import {dialog} from './lib/dialog.js';
 import {address, badge, button, empty, fill, h, heading, messageOf, notice, protectClicks} from './lib/dom.js';
@@ -26,6 +26,7 @@ const THEME = 'conclave:theme';
 
 /** Identification needs a quorum, and the console must open without one. */
 const IDENTIFY_WAIT_MS = 700;
+const REFRESH_IDENTITY_MS = 5000;
 
 const [header, nav, main] = ['header', 'nav', 'main'].map((id) => /** @type {HTMLElement} */ (document.getElementById(id)));
 
@@ -33,8 +34,9 @@ const [header, nav, main] = ['header', 'nav', 'main'].map((id) => /** @type {HTM
 let view;
 let shownHash = '';
 let shownIdentity = '';
+let identityTimer = 0;
 
-const identity = () => JSON.stringify([session.user, session.isRoot]);
+const identity = () => JSON.stringify([session.user, session.isRoot, session.permissions]);
 const mayLeave = () => !view?.hasUnsavedText() || confirm('Discard your unsaved changes?');
 
 /** @param {string} hash @returns {{name: string, params: URLSearchParams}} */
@@ -143,6 +145,13 @@ async function keepIdentifying() {
   while (!await identify().then(() => true, isDenied)) await new Promise((resolve) => setTimeout(resolve, 2000));
 }
 
+/** The screens read only what the permissions allow, so old ones would hide keys. After a refusal, only the next screen asks again. */
+async function followIdentity() {
+  const isRefused = !document.hidden && await refreshIdentity().then(() => false, isDenied);
+  clearTimeout(identityTimer);
+  if (!isRefused) identityTimer = setTimeout(followIdentity, REFRESH_IDENTITY_MS);
+}
+
 async function start() {
   const theme = localStorage.getItem(THEME);
   if (theme) document.documentElement.dataset.theme = theme;
@@ -154,6 +163,8 @@ async function start() {
 
   sessionEvents.addEventListener('change', () => identity() === shownIdentity || view?.hasUnsavedText() ? drawFrame() : showScreen());
   addEventListener('hashchange', (event) => mayLeave() ? showScreen() : history.pushState(null, '', event.oldURL));
+  addEventListener('hashchange', followIdentity);
+  identityTimer = setTimeout(followIdentity, REFRESH_IDENTITY_MS);
   addEventListener('beforeunload', (event) => view?.hasUnsavedText() && event.preventDefault());
   new ResizeObserver(scrollToCurrentTab).observe(nav);
   protectClicks();

@@ -78,7 +78,12 @@ export class Editor {
   }
 
   cancel() {
-    if (!this.#isSaving && (!this.isChanged() || confirm('Discard your unsaved changes?'))) this.onClose(null);
+    this.#discard(null);
+  }
+
+  /** @param {Uint8Array | null} key for `onClose` */
+  #discard(key) {
+    if (!this.#isSaving && (!this.isChanged() || confirm('Discard your unsaved changes?'))) this.onClose(key);
   }
 
   /** Warns of a conflict before the user saves. */
@@ -140,7 +145,7 @@ export class Editor {
     const revision = (entry) => entry && h('small', {}, `${this.store.api === 'v3' ? 'revision' : 'index'} ${entry.mod}`);
     fill(this.#conflict,
       h('div', {class: 'notice warning', role: 'alert'}, h('span', {}, `${show(key)} ${what}. Nothing was written.${expiryRemark(opened, theirs)}`),
-        h('span', {class: 'actions'}, button('Take theirs', () => this.onClose(key)), button('Save mine', () => this.save(theirs)))),
+        h('span', {class: 'actions'}, button('Take theirs', () => this.#discard(key)), button('Save mine', () => this.save(theirs)))),
       h('div', {class: 'conflict'},
         card('Yours', null, changes(mine, 'Your changes')),
         card('Theirs', revision(theirs), theirs ? changes(theirs.value, 'Their changes') : h('p', {class: 'code-note'}, 'The key was deleted.')),

@@ -131,6 +131,9 @@ export class Watch {
       {signal, onIncarnation: (text) => reported = text});
     const incarnation = parseIncarnation(reported);
     const revision = BigInt(header.revision);
+    if (this.#cluster === '' && this.cursors[0].next > revision + 1n) {
+      throw new Error(`The cluster has not reached revision ${this.cursors[0].next}. It is at revision ${revision}.`);
+    }
     const isRestored = this.#cluster !== '' && (revision < this.#seen || header.cluster_id !== this.#cluster ||
       areOtherHistories(incarnation, this.#incarnation) || await this.#isRewritten(signal));
     if (isRestored) {

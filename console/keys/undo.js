@@ -5,8 +5,10 @@ import {dialog} from '../lib/dialog.js';
 import {announce, button, fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {clock, plural} from '../lib/units.js';
 import {deletedKeys, deletionEvents, deletions, forget, isGone} from './deletions.js';
+import {differences} from './difference.js';
 import {exportEntries} from './export.js';
 import {addressIn} from './links.js';
+import {Listing} from './listing.js';
 import {formatTime} from './moment.js';
 import {restoreKeys} from './restore.js';
 import {discardSaved, listSaved, readSaved, savedEvents} from './saved.js';
@@ -43,6 +45,22 @@ const discard = ({id, count}) => dialog({
   title: `Discard ${plural(count, 'saved value')}?`, action: 'Discard', danger: true, run: () => discardSaved(id),
   body: h('p', {}, 'Once the history is compacted, only a backup has those that were not restored.'),
 });
+
+/** @param {Deletion} deletion @param {AbortSignal} signal @returns {Promise<boolean>} whether its keys are back with their values */
+async function isUndone(deletion, signal) {
+  const {parts, lost} = await deletedKeys(deletion, signal);
+  for (const {listing, newest = 0n} of parts) {
+    for await (const {changes} of differences(listing, await Listing.open(listing.ranges, signal))) {
+      if (changes.some(({past}) => past && !past.lease && past.mod <= newest)) return false;
+    }
+  }
+  return parts.length > 0 && !lost;
+}
+
+/** Withdraws the offers that other writes have made needless. In doubt, an offer stays. @param {AbortSignal} signal */
+export async function forgetUndone(signal) {
+  for (const deletion of [...deletions]) if (await isUndone(deletion, signal).catch(() => false)) forget(deletion);
+}
 
 class Offers {
   #list = h('div', {class: 'stack'});
@@ -103,6 +121,7 @@ class Offers {
     const outcome = await restoreKeys(source);
     if (outcome?.isComplete) deletions.filter((deletion) => idOf(deletion) === source.id).forEach(forget);
     if (outcome) this.onRestored(outcome.result);
+    else await forgetUndone(this.signal);
   }
 
   /** @param {Deletion} deletion @returns {HTMLElement} */

@@ -1,10 +1,11 @@
 // Requests to the server, and the login that they may need.
+import {withAdvice} from './advice.js';
 import {dialog} from './dialog.js';
 import {field, h, input} from './dom.js';
 import {requireChanges, session, updateSession} from './session.js';
 import {askForV2Root, v2Authorization} from './v2login.js';
 
-/** @typedef {{signal?: AbortSignal, timeoutMs?: number, maxBytes?: number, onIncarnation?: (text: string) => void}} Options */
+/** @typedef {{signal?: AbortSignal, timeoutMs?: number, maxBytes?: number, onIncarnation?: (text: string) => void, onAttempt?: () => void}} Options */
 
 const TIMEOUT_MS = 10000;
 const INCARNATION = 'x-conclave-incarnation';
@@ -15,20 +16,12 @@ export const Code = {UNKNOWN: 2, DEADLINE: 4, NOT_FOUND: 5, DENIED: 7, EXHAUSTED
 /** @type {Record<number, number>} for errors that come as text */
 const CODE_OF_STATUS = {401: Code.UNAUTHENTICATED, 403: Code.DENIED, 404: Code.NOT_FOUND, 502: Code.UNAVAILABLE, 503: Code.UNAVAILABLE, 504: Code.DEADLINE};
 
-/** @type {[RegExp, string][]} etcd's error strings, which are part of the API, and what to do about them */
-const ADVICE = [
-  [/no leader|request timed out|context deadline exceeded/, 'The cluster may have lost its quorum: see Overview.'],
-  [/database space exceeded/, 'Compacting ends Undo, so first export any earlier keys that you still want to restore. ' +
-    'Then delete keys, compact the history, and disarm the alarm in Maintenance.'],
-  [/permission denied/, 'Your roles, or the mode of this proxy, do not permit this.'],
-  [/request is too large/, 'The limit is the setting max-request-bytes, 1.5 MiB by default.'],
-];
+const WITHOUT_LOGIN = {authEnabled: false, user: '', token: '', isRoot: true, permissions: []};
 
 export class ApiError extends Error {
-  /** @param {number} code @param {string} text the server's own sentence */
-  constructor(code, text) {
-    const advice = ADVICE.find(([pattern]) => pattern.test(text))?.[1];
-    super(advice ? `${text}. ${advice}` : text);
+  /** @param {number} code @param {string} text the server's own sentence @param {string} [path] of the request */
+  constructor(code, text, path = '') {
+    super(withAdvice(text, path));
     this.code = code;
     this.text = text;
   }
@@ -40,7 +33,7 @@ export class ApiError extends Error {
 
   /** @returns {boolean} whether a write that failed this way may have been applied */
   get isUncertain() {
-    return (this.code === Code.UNAVAILABLE || this.code === Code.DEADLINE) && !/unhealthy cluster/.test(this.text);
+    return (this.code === Code.UNAVAILABLE || this.code === Code.DEADLINE) && !/unhealthy cluster|not supported for learner/.test(this.text);
   }
 }
 
@@ -70,7 +63,7 @@ function errorOf(response, text) {
   const json = response.headers.get('content-type')?.includes('json') ? JSON.parse(text) : {};
   const body = typeof json.error === 'object' ? json.error : json;
   return new ApiError(body.code ?? CODE_OF_STATUS[response.status] ?? Code.UNKNOWN,
-    body.message ?? (text.trim().slice(0, 400) || `HTTP status ${response.status}`));
+    body.message ?? (text.trim().slice(0, 400) || `HTTP status ${response.status}`), response.url);
 }
 
 /** Counts what the user does. Opening the page is the first. */
@@ -101,7 +94,7 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
   } catch (error) {
     if (error instanceof TooLarge) throw error;
     signal?.throwIfAborted();
-    if (timeout.aborted) throw new ApiError(Code.DEADLINE, `No response within ${timeoutMs / 1000} s.`);
+    if (timeout.aborted) throw new ApiError(Code.DEADLINE, `No response within ${timeoutMs / 1000} s.`, path);
     throw new ApiError(Code.UNAVAILABLE, `Cannot reach ${location.host}.`);
   }
   if (token) reportedInputCount = Math.max(reportedInputCount, inputs);
@@ -117,6 +110,7 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
 async function request(path, body, options, v2 = '') {
   for (;;) {
     const token = session.token;
+    options.onAttempt?.();
     try {
       return await send(path, body, session.user ? token : v2, options);
     } catch (error) {
@@ -131,10 +125,10 @@ export const call = (method, body = {}, options = {}) => request(`v3/${method}`,
 
 /** A v3 call that changes something. @param {string} method @param {object} [body] @param {Options} [options] @returns {Promise<any>} */
 export async function change(method, body = {}, options = {}) {
-  requireChanges();
   inputCount++;
   try {
-    return await request(`v3/${method}`, body, options);
+    // The login between two attempts may be that of another user.
+    return await request(`v3/${method}`, body, {...options, onAttempt: requireChanges});
   } catch (error) {
     if (error instanceof ApiError && error.isUncertain) {
       error.message = `${error.message.replace(/\.$/, '')}. The change may or may not have been applied.`;
@@ -197,6 +191,24 @@ export function login() {
   return pendingLogin;
 }
 
+/** @param {string} user @param {string} password */
+async function authenticate(user, password) {
+  try {
+    const {token} = await send('v3/auth/authenticate', {name: user, password}, '', {});
+    updateSession({authEnabled: true, user, token, ...await readPermissions(user, token)});
+  } catch (error) {
+    if (!(error instanceof ApiError && /authentication is not enabled/.test(error.text))) throw error;
+    updateSession(WITHOUT_LOGIN);
+  }
+}
+
+/** A new password ends the user's logins, so this tab logs in with it. @param {string} name @param {string} password */
+export async function changePassword(name, password) {
+  await change('auth/user/changepw', {name, password});
+  if (name !== session.user || !session.token) return;
+  await (pendingLogin ??= authenticate(name, password).catch(askForLogin).finally(() => pendingLogin = null));
+}
+
 async function askForLogin() {
   const name = input({value: session.user, required: true, autocomplete: 'username'});
   const password = input({type: 'password', autocomplete: 'current-password', autofocus: session.user !== ''});
@@ -206,16 +218,7 @@ async function askForLogin() {
       h('p', {}, session.token ? 'Your login has expired. Unsaved text is kept.' : 'This cluster has authentication enabled.'),
       field('User', name), field('Password', password),
     ],
-    async run() {
-      const user = name.value;
-      try {
-        const {token} = await send('v3/auth/authenticate', {name: user, password: password.value}, '', {});
-        updateSession({authEnabled: true, user, token, ...await readPermissions(user, token)});
-      } catch (error) {
-        if (!(error instanceof ApiError && /authentication is not enabled/.test(error.text))) throw error;
-        updateSession({authEnabled: false, user: '', token: '', isRoot: true});
-      }
-    },
+    run: () => authenticate(name.value, password.value),
   });
 }
 
@@ -252,7 +255,15 @@ export async function identify() {
     if (!(error instanceof ApiError && /permission denied/.test(error.text))) throw error;
     return {enabled: true};
   });
-  if (!enabled) updateSession({authEnabled: false, user: '', token: '', isRoot: true});
+  if (!enabled) updateSession(WITHOUT_LOGIN);
   else if (session.token) updateSession({authEnabled: true, ...await readPermissions(session.user, session.token)});
   else if (!await identifyByCertificate()) await login();
+}
+
+/** Reads again what `identify` has found. It never asks for a login, since nobody may be there. */
+export async function refreshIdentity() {
+  const {user, token} = session;
+  const {enabled} = await send('v3/auth/status', {}, token, {});
+  const fields = enabled ? user && await readPermissions(user, token) : WITHOUT_LOGIN;
+  if (fields && user === session.user && token === session.token) updateSession(fields);
 }

@@ -29,6 +29,9 @@ export const sessionEvents = new EventTarget();
 
 /** @param {Partial<typeof session>} fields */
 export function updateSession(fields) {
+  if (JSON.stringify({...session, ...fields}) === JSON.stringify(session)) return;
+  // Each user allows changes anew.
+  if (fields.user && fields.user !== session.user) session.changesAllowed = false;
   const {authEnabled, user, token, isRoot, permissions} = Object.assign(session, fields);
   sessionStorage.setItem(STORED, JSON.stringify({authEnabled, user, token, isRoot, permissions}));
   sessionEvents.dispatchEvent(new Event('change'));

@@ -8,6 +8,7 @@ import {count, latency, size} from './units.js';
  * @typedef {object} Member a field whose value is unknown is absent
  * @property {string} id in hexadecimal
  * @property {string} [name]
+ * @property {string} [plannedName] what was typed in this browser when it was added
  * @property {'leader' | 'voter' | 'learner'} role
  * @property {string} state
  * @property {boolean} available
@@ -39,10 +40,17 @@ import {count, latency, size} from './units.js';
  * @property {Finding[]} [findings]
  */
 
+/** The cluster learns a member's name only when that member starts. @param {string} id @param {string} name */
+export const planName = (id, name) => localStorage.setItem(`conclave:member:${id}`, name);
+
+/** @param {string} id @returns {string | undefined} */
+export const plannedNameOf = (id) => localStorage.getItem(`conclave:member:${id}`) ?? undefined;
+
 /** @param {AbortSignal} signal @returns {Promise<Status>} with the members in the order of their names */
 export async function readStatus(signal) {
   /** @type {Status} */
   const status = await get('conclave/status', {signal});
+  for (const member of status.members) member.plannedName = plannedNameOf(member.id);
   status.members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', {numeric: true}));
   return status;
 }
@@ -51,8 +59,11 @@ export async function readStatus(signal) {
 export const memberStatus = (signal) => call('maintenance/status', {}, {signal}).catch((error) =>
   error instanceof ApiError && /permission denied/.test(error.text) ? call('kv/txn', {}, {signal}) : Promise.reject(error));
 
-/** @param {{name?: string, id: string}} member @returns {string} a member that has not started has no name */
-export const nameOf = (member) => showName(member.name || member.id);
+/** @param {{name?: string, plannedName?: string, id: string}} member @returns {string} until a member starts, the status has its ID as its name */
+export const plainNameOf = ({name, plannedName, id}) => (name !== id && name) || plannedName || id;
+
+/** @param {Parameters<plainNameOf>[0]} member @returns {string} */
+export const nameOf = (member) => showName(plainNameOf(member));
 
 /** @template T @param {T | undefined} value @param {(value: T) => string} format @returns {string} */
 const known = (value, format) => value === undefined ? '–' : format(value);

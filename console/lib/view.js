@@ -64,6 +64,27 @@ export class View {
     }
   }
 
+  /** Greys the screen's data, and labels it as out of date. @param {boolean} isStale */
+  markStale(isStale) {
+    this.root.classList.toggle('stale', isStale);
+  }
+
+  /** Like `run`, for a task that reads the screen's data again. @param {() => unknown} task @returns {Promise<boolean>} */
+  refresh(task) {
+    return this.run(() => this.#read(task));
+  }
+
+  /** @param {() => unknown} task */
+  async #read(task) {
+    try {
+      await task();
+      this.markStale(false);
+    } catch (error) {
+      if (!isAbort(error)) this.markStale(true);
+      throw error;
+    }
+  }
+
   /**
    * Runs a task now, and again `ms` after each run while the tab is visible. Runs never overlap.
    * After a refusal it runs only on request.
@@ -79,7 +100,7 @@ export class View {
       isRefused = false;
       this.element.classList.toggle('loading', succeededAt === '');
       try {
-        await task();
+        await this.#read(task);
         succeededAt = clock();
         fill(this.#pollProblem);
       } catch (error) {

@@ -64,6 +64,9 @@ export function render(view) {
     function ranking(what, rows, first) {
       if (activity.window_seconds < 1) return empty('Collecting', 'Members count requests only while somebody looks.');
       if (what === 'User' && !session.authEnabled && rows.length === 0) return empty('No users', 'Authentication is disabled.');
+      if (rows.length === 0 && activity.total.requests > 0) {
+        return empty(`No ${what.toLowerCase()} stands out`, `The requests name no ${what.toLowerCase()}, or are spread over too many.`);
+      }
       if (rows.length === 0) return empty('No requests', 'Nothing was counted in the last seconds.');
       return table(`Activity by ${what.toLowerCase()}`, [what, ...FIGURES.map(([, title]) => `>${title}`)],
         rows.toSorted((a, b) => b[order] - a[order]).slice(0, ROWS).map((row) => [first(row), ...FIGURES.map(([figure, , format]) =>

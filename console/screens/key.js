@@ -120,13 +120,16 @@ class KeyScreen {
     new Watch([keyRange(key)], revision + 1n, false, {
       onEvents: (events) => this.#onEvents(events),
       onGap: () => this.#reload(),
-      onState: (problem) => fill(this.#connection, problem && notice('warning', `${problem} The value may be out of date; reconnecting.`)),
-    }).run(signal).catch((error) => view.run(() => Promise.reject(error)));
+      onState: (problem) => {
+        view.markStale(problem !== '');
+        fill(this.#connection, problem && notice('warning', `${problem} The value may be out of date; reconnecting.`));
+      },
+    }).run(signal).catch((error) => view.refresh(() => Promise.reject(error)));
     await this.#loadOlder();
   }
 
   #reload() {
-    return this.view.run(() => this.load());
+    return this.view.refresh(() => this.load());
   }
 
   async #remove() {
@@ -186,7 +189,7 @@ class KeyScreen {
     this.#editButton.hidden = !this.#mayEdit();
     this.#deleteButton.hidden = !this.#isWritable || store.at !== undefined || !current || this.#editor !== undefined;
 
-    const shown = this.#selected ?? versions.find(({entry}) => entry) ?? versions[0];
+    const shown = store.at && !this.#past ? undefined : this.#selected ?? versions.find(({entry}) => entry) ?? versions[0];
     fill(this.#summary, store.at ? this.#summaryOfPast() : this.#summaryOfNewest());
     this.#reading.hidden = !shown || this.#editor !== undefined;
     if (!shown) return;

@@ -19,7 +19,7 @@ import {restoreKeys} from '../keys/restore.js';
 import {MAX_MATCHES, search} from '../keys/search.js';
 import {UnknownTime, compactRevision, resolveMoment} from '../keys/times.js';
 import {Tree} from '../keys/tree.js';
-import {undoButton, undoNotice} from '../keys/undo.js';
+import {forgetUndone, undoButton, undoNotice} from '../keys/undo.js';
 import {listAt} from '../keys/v3.js';
 import {findDeletions, showRecentDeletions} from '../keys/vanished.js';
 
@@ -54,7 +54,7 @@ class KeysScreen {
   #past = h('div');
   #restoreButton = button('', () => this.#restore(), {class: 'writes primary', hidden: true});
   #newLink = h('a', {class: 'button writes primary', hidden: true}, 'New key');
-  #importButton = button('Import', () => importKeys(this.store).then((result) => result && this.#finish(result)), {class: 'writes', hidden: true});
+  #importButton = button('Import', () => importKeys(this.store).then((result) => result && this.#finishWriting(result)), {class: 'writes', hidden: true});
   #deleteButton = button('', () => this.#removePrefix(), {class: 'writes danger', hidden: true});
   #exportButton = button('Export', () => exportKeys(this.store, this.#prefix), {hidden: true});
   #result = h('div', {role: 'status', tabindex: -1}, carriedResult);
@@ -132,11 +132,13 @@ class KeysScreen {
     const params = new URLSearchParams(this.#hash.split('?')[1]);
     if (this.store.at) fill(this.#past, pastNotice(this.store.at, 'keys', params, compare));
     fill(this.#vanished);
-    return this.view.run(() => restartIfCompacted(async (isRestart) => {
+    return this.view.refresh(() => restartIfCompacted(async (isRestart) => {
       fill(this.#status, (remark || isRestart) && notice('info', remark ?? 'The history was compacted, so the keys were read again at a newer revision.'));
       if (needle.length) await this.#search(prefix, needle, signal);
       else if (isDifference) await this.#compare(prefix, place, signal);
       else await this.#browse(prefix, place, signal);
+      // A restore to a moment in the middle of a deletion leaves keys missing, so its result is shown with them.
+      if (this.store.api === 'v3' && !needle.length && (!this.store.at || this.#result.firstChild)) showRecentDeletions(this.#vanished, prefix, signal);
     }).catch((error) => {
       if (this.store.at && isGoneForGood(error)) this.#showGone(params);
       throw error;
@@ -235,7 +237,6 @@ class KeysScreen {
       : empty('No keys yet', `Allow changes and select New key, or run conclavectl ${this.store.api === 'v3' ? 'put' : 'set'} /hello world.`)));
     this.#browser.show(tree, EMPTY, place);
     this.#browser.grid.offerFocus();
-    if (this.store.api === 'v3' && !this.store.at) showRecentDeletions(this.#vanished, prefix, signal);
   }
 
   /** @param {Uint8Array} prefix @param {Place | undefined} place @param {AbortSignal} signal */
@@ -337,7 +338,13 @@ class KeysScreen {
       id: `revision ${revision} ${show(prefix)}`, title: `Restore ${show(prefix) || 'all keys'} to revision ${revision}`, prefix,
       open: async (signal) => ({parts: [{listing: await listAt(prefix, 'readable', revision, signal)}]}),
     });
-    if (outcome) await this.#finish(outcome.result);
+    if (outcome) await this.#finishWriting(outcome.result);
+  }
+
+  /** @param {HTMLElement} result of an import or a restore */
+  #finishWriting(result) {
+    forgetUndone(this.view.signal);
+    return this.#finish(result);
   }
 
   /** @param {HTMLElement | null} result of an operation that has changed keys */

@@ -1,5 +1,6 @@
 // Locks and elections: who holds each, and who waits. Both are keys NAME/<lease ID in hexadecimal>, attached to that
-// lease. Of all keys below NAME/, the one with the lowest create revision holds the lock or leads the election.
+// lease. Of all keys below NAME/, the one with the lowest create revision holds the lock or leads the election. So
+// another key below NAME/, such as that of a lock NAME/nightly, is no waiter, but those that come after it wait for it.
 import {call, change, isDenied, mapLimited} from '../lib/api.js';
 import {compare, encode, fromBase64, parse, shellWord, show} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
@@ -13,10 +14,16 @@ import {prefixRange, toRequest} from '../keys/ranges.js';
 import {timesOf} from '../keys/times.js';
 
 /** @typedef {{key: string, value?: string, lease?: string, create_revision: string}} Entry as the API sends it */
-/** @typedef {{name: string, total: number, entries: Entry[] | null, isRefused?: boolean}} Queue `entries` is null if the queue is too long to sort */
+/**
+ * @typedef {object} Queue
+ * @property {string} name
+ * @property {Entry[] | null} entries oldest first, up to the last one of this name; null if there are too many to sort
+ * @property {boolean} [isCut] there are more keys
+ * @property {boolean} [isRefused]
+ */
 
 const NAMES_SHOWN = 30;
-const ENTRIES_SHOWN = 20;
+const ENTRIES_SHOWN = 20, ENTRIES_READ = 200;
 /** The leases that are examined for names: at first, and at each later poll. */
 const FIRST_BATCH = 1000, BATCH = 50;
 /** Sorting more keys, or listing a lease with more, would load the server at each poll. */
@@ -27,6 +34,9 @@ function nameIn(key, lease) {
   const suffix = encode(`/${hex(lease)}`), at = key.length - suffix.length;
   return lease && at >= 0 && compare(key.subarray(at), suffix) === 0 ? [show(key.subarray(0, at))] : [];
 }
+
+/** @param {Entry} entry @param {string} name @returns {boolean} */
+const isOf = (entry, name) => nameIn(fromBase64(entry.key), entry.lease).includes(name);
 
 /** Reads the keys of all leases, a batch at a time. */
 class LeaseScan {
@@ -60,13 +70,12 @@ async function readQueue(name, signal) {
   const range = toRequest(prefixRange(parse(`${name}/`)));
   try {
     const total = Number((await call('kv/range', {...range, count_only: true}, {signal})).count ?? 0);
-    if (total === 0 || total > KEYS_MAX) return {name, total, entries: null};
-    /** @type {{kvs?: Entry[], count?: string}} */
-    const {kvs = [], count: now} = await call('kv/range', {...range, sort_target: 'CREATE', sort_order: 'ASCEND', limit: ENTRIES_SHOWN}, {signal});
-    const isQueue = kvs.some((entry) => nameIn(fromBase64(entry.key), entry.lease).includes(name));
-    return {name, total: isQueue ? Number(now) : 0, entries: kvs};
+    if (total === 0 || total > KEYS_MAX) return {name, entries: total ? null : []};
+    /** @type {{kvs?: Entry[], more?: boolean}} */
+    const {kvs = [], more} = await call('kv/range', {...range, sort_target: 'CREATE', sort_order: 'ASCEND', limit: ENTRIES_READ}, {signal});
+    return {name, entries: kvs.slice(0, kvs.findLastIndex((entry) => isOf(entry, name)) + 1), isCut: more};
   } catch (error) {
-    if (isDenied(error)) return {name, total: 0, entries: null, isRefused: true};
+    if (isDenied(error)) return {name, entries: [], isRefused: true};
     throw error;
   }
 }
@@ -78,13 +87,14 @@ function auditHint(holder) {
     h('code', {}, `sudo conclavectl audit ${/^\$?'?-/.test(key) ? '-- ' : ''}${key}`), session.config.namespace && ' with the namespace before the key');
 }
 
-/** The comparison spares a key that the same client has made again since. @param {Entry} entry @param {boolean} isHolder @returns {Promise<boolean>} */
-const remove = ({key, create_revision}, isHolder) => dialog({
+/** The comparison spares a key that the same client has made again since. @param {string} name @param {Entry} entry @param {boolean} isHolder @returns {Promise<boolean>} */
+const remove = (name, {key, create_revision}, isHolder) => dialog({
   title: isHolder ? 'Remove the holder?' : 'Remove this waiter?', action: 'Delete key', danger: true,
   body: [h('code', {}, show(fromBase64(key))), h('p', {}, isHolder
     ? 'The next waiter gets the lock at once. The holder is not stopped, and may continue as if it still had the lock.'
     : 'It loses its place. Its call fails when its turn would have come.')],
-  async run() {
+  async run(signal) {
+    if (!isHolder && (await readQueue(name, signal)).entries?.[0]?.key === key) throw new Error('This waiter holds the lock by now. Nothing was changed.');
     const {succeeded} = await change('kv/txn', {compare: [{key, target: 'CREATE', result: 'EQUAL', create_revision}], success: [{request_delete_range: {key}}]});
     if (!succeeded) throw new Error('This key was deleted in the meantime. Nothing was changed.');
   },
@@ -101,27 +111,35 @@ export function render(view) {
   /** @type {Map<string, number | undefined>} by revision. A compacted one has no time. */
   let times = new Map();
 
-  /** @param {Entry} entry @param {number} place @returns {import('../lib/dom.js').Child[]} */
-  function row(entry, place) {
+  /** @param {string} name @param {Entry} entry @param {number} place 0 for the holder, -1 for another key @returns {import('../lib/dom.js').Child[]} */
+  function row(name, entry, place) {
     const key = show(fromBase64(entry.key)), value = fromBase64(entry.value), askedAt = times.get(entry.create_revision);
     return [
-      place === 0 ? badge('ok', 'holder') : badge('plain', `waiter ${place}`),
+      place < 0 ? badge('warning', 'in the way') : place === 0 ? badge('ok', 'holder') : badge('plain', `waiter ${place}`),
       h('a', {class: 'mono', href: address('key', {key})}, key),
       value.length > 0 && h('span', {class: 'mono'}, show(value.subarray(0, 80)), value.length > 80 && '…'),
       entry.lease ? h('a', {class: 'mono', href: address('leases', {id: hex(entry.lease)})}, hex(entry.lease)) : badge('warning', 'never expires'),
       [askedAt ? h('div', {}, formatTime(askedAt)) : null, h('span', {class: 'muted'}, `revision ${entry.create_revision}`)],
-      button('Remove', async () => {
-        if (await remove(entry, place === 0)) announce('The key was deleted.');
+      place >= 0 && button('Remove', async () => {
+        if (await remove(name, entry, place === 0)) announce('The key was deleted.');
         refresh();
       }, {class: 'writes danger', 'aria-label': `Remove ${key}`}),
     ];
   }
 
   /** @param {Queue} queue @returns {HTMLElement} */
-  const queueCard = ({name, total, entries}) => card(h('span', {class: 'mono'}, name || '(empty name)'),
-    h('span', {class: 'muted'}, plural(total - 1, 'waiter'), entries && total > entries.length && `; the first ${entries.length - 1} are shown`),
-    entries ? [table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Requested at', ''], entries.map(row)), auditHint(entries[0])]
-      : h('p', {class: 'muted'}, 'There are too many keys below this name to sort them.'));
+  function queueCard({name, entries, isCut}) {
+    const title = h('span', {class: 'mono'}, name || '(empty name)');
+    if (!entries) return card(title, null, h('p', {class: 'muted'}, 'There are too many keys below this name to sort them.'));
+    const waiters = entries.slice(1).filter((entry) => isOf(entry, name)), shown = entries.slice(0, ENTRIES_SHOWN);
+    return card(title,
+      h('span', {class: 'muted'}, isCut && 'At least ', plural(waiters.length, 'waiter'), shown.length < entries.length && `; the first ${shown.length} keys are shown`),
+      table(`Queue of ${name}`, ['Place', 'Key', 'Value', 'Lease', '>Requested at', ''],
+        shown.map((entry) => row(name, entry, isOf(entry, name) ? waiters.indexOf(entry) + 1 : -1))),
+      shown.some((entry) => !isOf(entry, name)) &&
+        h('p', {class: 'muted'}, 'A waiter also waits for every older key below this name, even if that key belongs to another lock or to none.'),
+      auditHint(entries[0]));
+  }
 
   /** @param {Event} event */
   function onsubmit(event) {
@@ -138,11 +156,11 @@ export function render(view) {
     }
     const {note} = ofAllLeases ? byLease : byKey;
     const queues = await mapLimited([...names].sort().slice(0, NAMES_SHOWN), (name) => readQueue(name, view.signal));
-    for (const {name, total, isRefused} of queues) {
-      if (total === 0) names.delete(name);
+    for (const {name, entries, isRefused} of queues) {
+      if (entries?.length === 0) names.delete(name);
       if (isRefused) refused.add(name);
     }
-    const revisions = queues.flatMap(({entries}) => entries ?? []).map((entry) => entry.create_revision);
+    const revisions = queues.flatMap(({entries}) => entries?.slice(0, ENTRIES_SHOWN) ?? []).map((entry) => entry.create_revision);
     // A failure is reported only after the queues are drawn.
     const asked = revisions.length ? timesOf(revisions, view.signal) : null, made = await asked?.catch(() => null);
     times = new Map(revisions.map((revision, i) => [revision, made?.[i]]));
@@ -150,7 +168,7 @@ export function render(view) {
       !ofAllLeases && !session.isRoot && notice('info', 'These are the locks and elections among the keys that you may read.'),
       note && notice('info', note),
       names.size > NAMES_SHOWN && notice('info', `The first ${NAMES_SHOWN} of ${count(names.size)} names are shown. Enter a prefix to see others.`),
-      queues.filter((queue) => queue.total > 0).map(queueCard),
+      queues.filter(({name}) => names.has(name)).map(queueCard),
       names.size === 0 && h('div', {class: 'card'}, empty('No lock or election was found',
         'They appear here while a client holds one, for example with ', h('code', {}, 'conclavectl lock NAME'), '.')));
     // Drawing again would end the selection of somebody who copies a command.

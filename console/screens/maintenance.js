@@ -1,4 +1,5 @@
 // Maintenance: alarms, history and compaction, snapshots, space, and the members' hashes.
+import {ALARM_ADVICE} from '../lib/advice.js';
 import {ApiError, Code, call, change, get} from '../lib/api.js';
 import {ZERO, showName, toBase64} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
@@ -14,12 +15,6 @@ import {askForV2Root, v2Authorization} from '../lib/v2login.js';
 
 const COLUMNS = ['Member', 'State', '>In use of quota', '>On disk', '>Disk free'];
 const LONG = {timeoutMs: 10 * 60 * 1000};
-
-/** @type {Record<string, string>} */
-const ALARM_ADVICE = {
-  NOSPACE: 'Only reads and deletions work. Delete keys and compact the history first, or the alarm returns.',
-  CORRUPT: 'Members hold different data. The one named here may be the right one. Start any missing members, and a majority repairs those that differ. Without a majority, see "Divergence" in docs/repair.md.',
-};
 
 /**
  * No call returns the oldest revision, so it is found by bisection with reads of one key.

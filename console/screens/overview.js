@@ -1,4 +1,5 @@
 // Overview: the cluster's health in one sentence, its members, the doctor's findings, and the last hour as plots.
+import {ALARM_ADVICE} from '../lib/advice.js';
 import {get} from '../lib/api.js';
 import {parse, show, showName} from '../lib/bytes.js';
 import {address, badge, button, card, empty, facts, fill, h, notice, table} from '../lib/dom.js';
@@ -42,6 +43,17 @@ const PLOTS = [
 /** The server's sentences contain names, some of them escaped already. @param {string} text @returns {string} */
 const escaped = (text) => show(parse(text));
 
+/** @param {string} text with commands in backticks @returns {(HTMLElement | string)[]} */
+const withCode = (text) => text.split('`').map((part, i) => i % 2 ? h('code', {}, part) : part);
+
+/** The doctor names commands, where the console has buttons. @param {Status} status @returns {import('../lib/status.js').Finding[]} */
+function findingsOf({findings = [], alarms = []}) {
+  /** @type {import('../lib/status.js').Finding[]} */
+  const known = alarms.filter((alarm) => alarm in ALARM_ADVICE)
+    .map((alarm) => ({check: 'alarms', level: 'failure', text: `The alarm ${alarm} is active.`, advice: ALARM_ADVICE[alarm]}));
+  return known.length ? [...known, ...findings.filter(({check}) => check !== 'alarms')] : findings;
+}
+
 /** @param {Status} status @returns {string} */
 function sentence(status) {
   const {voters, voters_available: available, failures_tolerated: tolerated = 0} = status;
@@ -62,16 +74,13 @@ function verdict(status) {
   const backup = status.last_backup?.time;
   return h('section', {class: `card verdict ${tone}`},
     h('div', {},
-      h('h2', {}, status.verdict[0].toUpperCase() + status.verdict.slice(1)), h('p', {}, sentence(status)),
-      status.quorum && status.problems?.map(escaped).filter((problem) => problem !== sentence(status)).map((problem) => h('p', {class: 'muted'}, problem))),
+      h('h2', {}, status.verdict[0].toUpperCase() + status.verdict.slice(1)), h('p', {}, withCode(sentence(status))),
+      status.quorum && status.problems?.map(escaped).filter((problem) => problem !== sentence(status)).map((problem) => h('p', {class: 'muted'}, withCode(problem)))),
     facts(['Leader', showName((status.quorum && status.leader) || 'none')],
       ['Alarms', status.alarms?.length ? h('a', {href: address('maintenance')}, status.alarms.join(', ')) : 'none'],
       ['Last backup', backup ? `${duration(Date.now() / 1000 - backup)} ago` : 'none'],
       ['Cluster ID', h('code', {}, status.cluster_id ?? '–')]));
 }
-
-/** @param {string} text with commands in backticks @returns {(HTMLElement | string)[]} */
-const withCode = (text) => text.split('`').map((part, i) => i % 2 ? h('code', {}, part) : part);
 
 /** One row per check, with the text for each member. @param {import('../lib/status.js').Finding[]} findings of one level @returns {HTMLElement[]} */
 function findingItems(findings) {
@@ -79,7 +88,7 @@ function findingItems(findings) {
     const own = findings.filter((finding) => finding.check === check), {level} = own[0];
     const texts = own.map((finding) => escaped(finding.text)).sort(), screen = level === 'ok' ? undefined : SCREEN_OF_CHECK[check];
     return h('li', {}, badge(level, level), screen ? h('a', {href: address(screen)}, check) : h('span', {}, check),
-      h('div', {}, texts.slice(0, TEXTS_SHOWN).map((text) => h('p', {}, text)),
+      h('div', {}, texts.slice(0, TEXTS_SHOWN).map((text) => h('p', {}, withCode(text))),
         texts.length > TEXTS_SHOWN && h('p', {}, `and ${texts.length - TEXTS_SHOWN} more`),
         [...new Set(own.map((finding) => finding.advice))].map((advice) => advice && h('p', {class: 'muted'}, withCode(advice)))));
   });
@@ -139,7 +148,7 @@ export function render(view) {
 
   async function drawStatus() {
     const now = status = await readStatus(view.signal);
-    const findings = now.findings ?? [], good = findings.filter((finding) => finding.level === 'ok');
+    const findings = findingsOf(now), good = findings.filter((finding) => finding.level === 'ok');
     if (spoken.textContent !== sentence(now)) spoken.textContent = sentence(now);
     fill(top, verdict(now),
       session.authEnabled === false && notice('warning',

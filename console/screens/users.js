@@ -1,5 +1,5 @@
 // Users: v3 users, roles and their permissions (RBAC), a test of who may use a key, and the switch for authentication.
-import {call, change, identify, mapLimited} from '../lib/api.js';
+import {call, change, changePassword, identify, mapLimited} from '../lib/api.js';
 import {ZERO, compare, decode, fromBase64, parse, prefixEnd, showEnd, showName, toBase64} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, badge, button, card, empty, field, fill, h, heading, input, notice, select, table} from '../lib/dom.js';
@@ -86,10 +86,15 @@ function grantPermission(name) {
   update();
   return dialog({
     title: `Grant a permission to ${showName(name)}`, action: 'Grant', body: [field('Access', access), field('Scope', scope), keyField, endField],
-    run() {
+    async run() {
       const start = scope.value === 'all' ? ZERO : parse(key.value);
       const stop = {all: ZERO, prefix: prefixEnd(start), range: parse(end.value)}[scope.value] ?? new Uint8Array();
-      return change('auth/role/grant', {name, perm: {permType: access.value, key: toBase64(start), range_end: toBase64(stop)}});
+      const range = {key: toBase64(start), range_end: toBase64(stop)};
+      // The server replaces the role's permission for the same range, which could take access away.
+      const same = (await permissionsOf(name)).find((p) => p.key === range.key && (p.range_end ?? '') === range.range_end);
+      const held = same && (same.permType ?? 'READ');
+      if (held?.includes(access.value)) throw new Error(`The role already has "${ACCESS[held]}" for these keys. To lower that, revoke it first.`);
+      await change('auth/role/grant', {name, perm: {permType: held ? 'READWRITE' : access.value, ...range}});
     },
   });
 }
@@ -135,7 +140,7 @@ export async function render(view) {
       : h('span', {class: 'muted'}, 'none'),
     [control('Grant', `Grant a role to ${showName(name)}`, () => grantRole(name, [...new Set([...all, 'root'])].filter((role) => !held.includes(role)))),
       control('Password', `Change the password of ${showName(name)}`, () =>
-        askPassword(`New password for ${showName(name)}`, 'Change password', null, (password) => change('auth/user/changepw', {name, password}))),
+        askPassword(`New password for ${showName(name)}`, 'Change password', null, (password) => changePassword(name, password))),
       control('Delete', `Delete the user ${showName(name)}`, () =>
         confirmChange(`Delete the user ${showName(name)}?`, 'Delete user', 'Its clients are refused at once.', 'auth/user/delete', {name}), 'danger')],
   ];

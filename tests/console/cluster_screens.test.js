@@ -30,6 +30,9 @@ test('overview-without-a-quorum', async (t) => {
   const pages = [await t.open('#/overview', {at: survivor}), await t.open('#/overview')];
   await t.cluster.kill(others[0]);
   for (const page of pages) await see(page, '2 of 3 voters are available. The cluster tolerates no further failure.');
+  const doctor = pages[0].getByRole('region', {name: 'Doctor'});
+  await see(doctor, 'systemctl status conclave');
+  assert.doesNotMatch(await doctor.textContent(), /CORRUPT|firewall/);
   await t.cluster.kill(others[1]);
   for (const page of pages) {
     await page.reload();
@@ -37,9 +40,33 @@ test('overview-without-a-quorum', async (t) => {
   }
   await inspect(pages[0], 'overview-no-quorum');
 
+  const stranger = await t.open('#/overview', {at: survivor, user: null});
+  await stranger.route('**/auth/authenticate', (route) => route.fulfill({status: 503, json: {code: 14, message: 'etcdserver: request timed out'}}));
+  await stranger.getByLabel('User', {exact: true}).fill('root');
+  await press(stranger, 'Log in');
+  await see(stranger, /A login needs a quorum.*conclave status/);
+
   await t.cluster.kill(survivor);
   await see(pages[0], /Showing the state of .*retrying/);
   await see(pages[0], 'No quorum');
+});
+
+test('screens-are-marked-when-their-member-stops', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.put('/a', 'one');
+  const pages = [];
+  for (const [route, text] of [['overview', 'The only voter'], ['key?key=/a', 'whole history'], ['keys', '1 key at revision']]) {
+    pages.push(await t.open(`#/${route}`, {at: cluster.entry, user: null}));
+    await see(pages.at(-1), text);
+  }
+  const marks = () => Promise.all(pages.map((page) => page.locator('.card').first().evaluate((card) => getComputedStyle(card).filter)));
+  await cluster.stop(cluster.entry);
+  await press(pages[2], 'Refresh');
+  await untilEqual(marks, Array(3).fill('grayscale(1)'));
+  await inspect(pages[0], 'overview-stale');
+  await cluster.heal();
+  await press(pages[2], 'Refresh');
+  await untilEqual(marks, Array(3).fill('none'));
 });
 
 test('cluster-changes', async (t) => {
@@ -57,20 +84,35 @@ test('cluster-changes', async (t) => {
   await untilEqual(() => cluster.leader(), next);
 
   await press(page, 'Add learner');
+  await page.getByLabel('Name', {exact: true}).fill(other.name);
+  await page.getByLabel('Peer URL').fill('http://127.0.0.1:1/');
+  await press(page.getByRole('dialog'), 'Add learner');
+  await see(page, `Another member is named ${other.name}.`);
   await page.getByLabel('Name', {exact: true}).fill('n4');
-  await page.getByLabel('Peer URL').fill('http://127.0.0.1:1');
   // A member can be added only after the others have been connected for 5 s.
   const added = page.getByText('n4=http://127.0.0.1:1');
   await until('the learner is added', async () => {
     await press(page.getByRole('dialog'), 'Add learner');
-    await added.or(page.getByRole('dialog').getByText('unhealthy cluster')).waitFor();
+    await added.or(page.getByRole('dialog').getByText('unhealthy cluster. Start the voters that are down')).waitFor();
     return added.isVisible();
   });
   await press(page, 'Close');
+  await page.reload();
+  await press(page, 'Settings: n4');
+  await added.waitFor();
+  await press(page, 'Close');
+  await allowChanges(page);
   await press(row(page, 'not started'), /^Promote/);
   await press(page.getByRole('dialog'), 'Promote');
   await see(page, 'can only promote a learner member which is in sync');
   await press(page, 'Cancel');
+
+  const follower = await t.open('#/cluster', {at: other, user: null});
+  await allowChanges(follower);
+  await see(follower, `To move the leadership, open the console of ${next.name}`);
+  assert.equal(await follower.getByRole('button', {name: /^Make leader/}).count(), 0);
+  await press(follower, `Remove: ${other.name}`);
+  await see(follower, 'This member serves the console that you are using.');
 
   await press(page, `Remove: ${other.name}`);
   await see(page, 'The cluster then has 2 voters, and stops if one more fails.');
@@ -100,6 +142,11 @@ test('activity', async (t) => {
   await inspect(page, 'activity');
   const heights = await prefixes.getByRole('link').evaluateAll((links) => links.map((link) => link.offsetHeight));
   assert.equal(new Set(heights).size, 1, 'no prefix wraps');
+
+  await page.route('**/conclave/activity', async (route) => route.fulfill({json: {...await (await route.fetch()).json(), prefixes: [], total: {requests: 900, writes: 0, bytes_in: 0, bytes_out: 0}}}));
+  await press(page, 'Pause');
+  await see(page, 'No prefix stands out');
+  await page.unrouteAll({behavior: 'ignoreErrors'});
 
   await see(await t.open('#/activity', {user: 'alice'}), 'For administrators only');
 });
@@ -166,6 +213,8 @@ test('maintenance-compaction-and-alarms', async (t) => {
   const page = await t.open('#/overview', {at: cluster.entry, user: null});
   await see(page, 'The quota is exceeded');
   await see(page, 'Authentication is disabled');
+  await see(page, 'select Compact in Maintenance, and after that Disarm');
+  assert.doesNotMatch(await page.locator('main').textContent(), /`|CORRUPT|conclavectl (compaction|alarm)/);
   await go(page, '#/maintenance');
   await allowChanges(page);
 

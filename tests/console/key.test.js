@@ -39,6 +39,9 @@ test('two-pages-edit-one-key', async (t) => {
   assert.equal(await stored(t, key), text('db-2', 5432));
   await inspect(second, 'key-conflict');
 
+  const [question] = await Promise.all([second.waitForEvent('dialog').then(async (asked) => (await asked.dismiss(), asked)), press(second, 'Take theirs')]);
+  assert.equal(question.message(), 'Discard your unsaved changes?');
+
   await t.cluster.put(key, 'a third change', {lease});
   await press(second, 'Save mine');
   await see(second, 'a third change');
@@ -207,4 +210,12 @@ test('unsaved-text-survives-a-login', async (t) => {
   await see(page, 'Unsaved text is kept');
   await login(page, 'carol', 'another');
   await untilEqual(() => stored(t, '/draft/a'), 'unsaved');
+});
+
+test('before-it-existed', async (t) => {
+  const revision = await t.cluster.put('/before/other', '');
+  await t.cluster.put('/before/late', 'of today');
+  const page = await t.open(`#/key?key=/before/late&at=${revision}`);
+  await see(page, 'The key did not exist then.');
+  assert.equal(await page.getByText('of today').filter({visible: true}).count(), 0);
 });

@@ -118,3 +118,25 @@ test('locks', async (t) => {
   await Promise.all(calls);
   await see(page, 'No lock or election was found');
 });
+
+test('locks-below-another-lock', async (t) => {
+  const enqueue = async (name) => {
+    const lease = await t.cluster.grant(600);
+    await t.cluster.put(`${name}/${hex(lease)}`, '', {lease});
+    return {lease, key: `${name}/${hex(lease)}`};
+  };
+  const [outer, inner] = [await enqueue('/j'), await enqueue('/j/nightly')];
+  const page = await t.open('#/locks?prefix=/j');
+  const places = (name) => page.getByRole('table', {name: `Queue of ${name}`, exact: true}).locator('[data-name=Place]').allTextContents();
+  await untilEqual(() => Promise.all(['/j', '/j/nightly'].map(places)), [['holder'], ['holder']]);
+
+  const waiter = await enqueue('/j');
+  await untilEqual(() => places('/j'), ['holder', 'in the way', 'waiter 1']);
+  await allowChanges(page);
+  assert.equal(await page.getByRole('button', {name: `Remove ${inner.key}`}).count(), 1);
+  await press(page, `Remove ${waiter.key}`);
+  for (const {lease} of [outer, inner]) await t.cluster.call('lease/revoke', {ID: lease});
+  await press(page, 'Delete key');
+  await see(page, 'This waiter holds the lock by now.');
+  await t.cluster.call('lease/revoke', {ID: waiter.lease});
+});

@@ -8,6 +8,7 @@ import {comparableTexts, formatsOf, summaryOf, textOf} from '../../console/keys/
 import {reindent} from '../../console/keys/json.js';
 import {parseRevision, parseTime} from '../../console/keys/moment.js';
 import {contains, intersect, merge, prefixRange, withinNamespace} from '../../console/keys/ranges.js';
+import {indexOf} from '../../console/keys/search.js';
 import {assert, unit} from './harness.js';
 import {Random, search} from './random.js';
 import {kubernetes} from './seed.js';
@@ -165,6 +166,16 @@ unit('moments', () => {
     ['2026-07-01 13:55 CET', /not in effect/], ['0:10 CEST', /not in effect/], ['2026-07-01 13:55 EST', /not in effect/],
     ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
   ]) assert.throws(() => read(text), message, text);
+});
+
+unit('search-ignores-case', () => {
+  const letters = ['a', 'A', 'ü', 'Ü', 'р', 'Р', 'а', 'А', 'ѐ', '1'];
+  search(3000, (random) => {
+    const [text, needle] = [8, 2].map((length) => random.list(length, () => random.pick(letters)).join(''));
+    const at = text.toLowerCase().indexOf(needle.toLowerCase());
+    assert.equal(indexOf(bytes(text), bytes(needle)), at < 0 ? at : Buffer.byteLength(text.slice(0, at)));
+  });
+  assert.equal(indexOf(bytes([0x62, 0xff, 0x41]), bytes([0xff, 0x61])), 1);
 });
 
 unit('csv-has-no-formulas', () => {

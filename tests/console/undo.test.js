@@ -91,7 +91,7 @@ test('prefix', async (t) => {
   assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
 
   await go(page, '#/watch?prefix=/c/00002-&from=1,000');
-  await see(page, 'Live');
+  await see(page, 'The cluster has not reached revision 1000.');
 });
 
 test('created-and-deleted-after-the-preview', async (t) => {
@@ -428,7 +428,7 @@ test('of-a-live-prefix-by-keyboard', async (t) => {
   await confirmDeletion(page, '/k/', '600');
   await cluster.putAll(numbered('/k/', 600).filter((_, i) => i % 4 === 1));
   let transactions = 0;
-  page.on('request', (request) => transactions += Number(request.url().endsWith('kv/txn')));
+  page.on('request', (request) => transactions += Number(request.url().endsWith('kv/txn') && request.postData().includes('request_delete_range')));
   await page.keyboard.press('Enter');
   await see(page, '150 keys at revision');
   assert.equal(transactions, 2);
@@ -458,13 +458,13 @@ test('deletion-of-another-client', async (t) => {
   await cluster.put('/config/gone-lock', '', {lease});
   await cluster.call('lease/revoke', {ID: lease});
   const page = await t.open('#/keys?prefix=/config/gone', {user: 'alice'});
-  await see(page, /2 keys were deleted at \d{4}-/);
-  assert.equal(await page.getByText('1 key was deleted').count(), 0);
+  await see(page, /2 keys that existed at \d{4}-.* are missing now/);
+  assert.equal(await page.getByText('1 key that existed').count(), 0);
   await go(page, '#/keys');
-  await see(page, '2 keys were deleted');
+  await see(page, '2 keys that existed');
   await screenshots(page, 'keys-vanished');
   await press(page, 'Find deletions');
-  await see(modal(page), '/config/gone/00000');
+  await see(modal(page), '2 in /config/gone/');
   assert.doesNotMatch(await modal(page).textContent(), /not-for-alice/);
   await inspect(page, 'keys-deletions');
   await modal(page).getByRole('link', {name: 'Show them'}).first().click();

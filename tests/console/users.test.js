@@ -1,6 +1,6 @@
 // Users, roles and the switch for authentication.
 
-import {PASSWORD, allowChanges, assert, base64, inspect, login, press, see, test, untilEqual} from './harness.js';
+import {PASSWORD, allowChanges, assert, base64, go, inspect, login, prefixRange, press, see, test, untilEqual} from './harness.js';
 
 /** Opens a dialog, fills its fields by their labels, and submits it. */
 async function submit(page, opener, fields, action) {
@@ -76,6 +76,7 @@ test('from-an-open-cluster-to-a-login', async (t) => {
   await submit(page, 'Enable authentication', [['to confirm', 'enable']], 'Enable authentication');
   await login(page, 'root');
   await see(page, 'Authentication is enabled.');
+  await allowChanges(page);
   await assert.rejects(cluster.put('/a', ''), /user name is empty/);
   cluster.authEnabled = true;
 
@@ -85,4 +86,60 @@ test('from-an-open-cluster-to-a-login', async (t) => {
   assert.deepEqual((await cluster.call('auth/user/list')).users, ['root']);
   await submit(page, 'Disable authentication', [['to confirm', 'disable']], 'Disable authentication');
   await see(page, 'Authentication is disabled');
+});
+
+test('grant-lowers-nothing', async (t) => {
+  await t.cluster.addUser('shop', 'shop', {'/shop/': 'WRITE'});
+  const page = await t.open('#/users');
+  await allowChanges(page);
+  await submit(page, 'Grant a permission to shop', [['Key or prefix', '/shop/']], 'Grant');
+  await press(page, 'Grant a permission to shop');
+  await page.getByLabel('Key or prefix').fill('/shop/');
+  await press(page.getByRole('dialog'), 'Grant');
+  await see(page, 'The role already has "read, write" for these keys.');
+  assert.deepEqual((await t.cluster.call('auth/role/get', {role: 'shop'})).perm, [{permType: 'READWRITE', ...prefixRange('/shop/')}]);
+
+  await page.getByLabel('Scope').selectOption('range');
+  await page.getByLabel('End of the range').fill('/a');
+  await press(page.getByRole('dialog'), 'Grant');
+  await see(page, 'The end of a range must come after its first key.');
+  await press(page, 'Cancel');
+  await press(page, 'Delete the user root');
+  await press(page, 'Delete user');
+  await see(page, 'must stay while authentication is enabled');
+});
+
+test('a-tab-follows-its-permissions', async (t) => {
+  const cluster = await t.startCluster();
+  const lease = await cluster.grant(3600);
+  await cluster.putAll([['/own/a', ''], ['/cfg/a', '']]);
+  await cluster.put(`/held/${BigInt(lease).toString(16)}`, '', {lease});
+  await cluster.addUser('bob', 'bob', {'/own/': 'READ'});
+  await cluster.enableAuth();
+  const page = await t.open('#/keys', {at: cluster.entry, user: 'bob'});
+  await see(page, '1 key at revision');
+  await cluster.call('auth/role/grant', {name: 'bob', perm: {permType: 'READ', ...prefixRange('/cfg/')}});
+  await see(page, '/cfg/');
+  await cluster.call('auth/user/delete', {name: 'bob'});
+  await cluster.call('auth/disable');
+  await go(page, '#/locks');
+  await page.getByRole('table', {name: 'Queue of /held'}).waitFor();
+});
+
+test('own-password-and-the-next-user', async (t) => {
+  await t.cluster.call('auth/user/add', {name: 'admin', password: PASSWORD});
+  await t.cluster.call('auth/user/grant', {user: 'admin', role: 'root'});
+  const page = await t.open('#/users', {user: 'admin'});
+  await allowChanges(page);
+  await submit(page, 'Change the password of admin', [['Password', 'another'], ['Password again', 'another']], 'Change password');
+  await submit(page, 'New role', [['Name', 'without-a-new-login']], 'Create role');
+
+  await press(page, 'New role');
+  await page.getByRole('dialog').getByLabel('Name').fill('of-the-earlier-user');
+  await t.cluster.call('auth/user/delete', {name: 'admin'});
+  for (const member of t.cluster.members) await t.cluster.call('kv/range', {key: 'aw=='}, member);
+  await page.getByRole('button', {name: 'Create role', includeHidden: true}).evaluate((button) => button.click());
+  await login(page, 'root');
+  await see(page.getByRole('dialog'), 'The console is read-only.');
+  assert.ok(!(await t.cluster.call('auth/role/list')).roles.includes('of-the-earlier-user'));
 });
