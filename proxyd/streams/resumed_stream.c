@@ -39,6 +39,7 @@ struct resumed_stream {
     size_t unconsumed_bytes; /* flow-control credit that the member has not got back */
     struct buf in, last_state;
     bool half_closed, has_called;
+    bool has_sent_ticket; /* on this call */
 };
 
 static void on_drained(void *state)
@@ -96,6 +97,12 @@ static void try_again(struct resumed_stream *s, struct bytes why)
         loop_timer_start(s->timer, AGAIN_MS, 0);
 }
 
+/* A ticket is a header field, so one that came later needs a new call. */
+static bool lacks_ticket(const struct resumed_stream *s)
+{
+    return local_call_caller(s->client)->ticket != NULL && !s->has_sent_ticket;
+}
+
 static void on_closed(void *user, struct http_call *call, int error)
 {
     struct resumed_stream *s = user;
@@ -109,7 +116,7 @@ static void on_closed(void *user, struct http_call *call, int error)
     buf_clear(&s->in);
     if (loop_now_ms(s->p->loop) - s->called_ms > SERVED_MS)
         s->served_ms = loop_now_ms(s->p->loop);
-    if (refusal_is_temporary(code, text))
+    if (refusal_is_temporary(code, text) || (code != GRPC_OK && lacks_ticket(s)))
         try_again(s, text);
     else
         local_call_end(s->client, code, text);
@@ -127,6 +134,7 @@ static void call_member(void *user)
     /* Keep-alives are the client's, but an observer's call is repeated without its doing. */
     caller.is_passive |= s->state_of != NULL && s->has_called;
     s->has_called |= at != NULL;
+    s->has_sent_ticket = caller.ticket != NULL;
     s->called_ms = loop_now_ms(s->p->loop);
     if (at != NULL)
         s->call =

@@ -91,6 +91,7 @@ def test_streams_survive_a_rolling_restart(kind):
             msg((1, "e/lock"), (2, 2)), metadata=[("token", last := log_in(proxy, ann))], timeout=WAIT_S)
         wait_expired(cluster, client.token, token, *[last] * (kind == "jwt"))  # A waiter uses a simple token.
         add_user(cluster, "bob")
+        expect("a renewal after a change of another user", renew(), 600)
 
         for member in cluster.members:
             member.stop()
