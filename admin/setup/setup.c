@@ -210,7 +210,7 @@ static int check_draft(void *user, const char *path)
         if (admin_prepare_data_dir(s->data_dir) < 0)
             return -1;
     }
-    return d->file.is_changed ? 0 : 1;
+    return 0;
 }
 
 /* ---- the result ---- */
@@ -278,7 +278,7 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
         return admin_fail("%s", why);
     file.text = d->file.text;
     file.with_copy = d->file.exists;
-    if (config_file_install(&file, &copy) < 0)
+    if ((d->file.is_changed ? config_file_install(&file, &copy) : check_draft(d, s->output)) < 0)
         return -1;
     admin_changed(d->file.is_changed);
     if (s->state_dir != NULL && (!d->settings.is_outside || d->settings.awaited != NULL))
