@@ -61,7 +61,7 @@ def first_member_begins(s):
 def other_hosts_follow(s):
     roles = {s.n2: "member", s.n3: "member", s.spare: "standby", s.app: "proxy"}
     tokens = dict(zip(roles, [*s.tokens["member_tokens"], s.tokens["standby_token"], s.tokens["proxy_token"]], strict=True))
-    for host, result in zip(roles, at_once(list(roles), lambda h: secure(h, tokens[h])), strict=True):
+    for host, result in zip(roles, at_once(list(roles), lambda h: secure(h, f"--token-file - <<<{tokens[h]}")), strict=True):
         expect(str(result), result == {"name": host.name, "role": roles[host], "state": "securing", "changed": True})
     s.late.wait(f"conclavectl {ROOT} put a 2")
 
