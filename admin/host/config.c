@@ -301,11 +301,14 @@ bool admin_unit_can_name(const char *dir)
 int admin_prepare_data_dir(const char *dir)
 {
     CLEANUP(freep) char *text = xasprintf(ADMIN_MOUNT_LINES, dir, dir);
+    CLEANUP(freep) char *old = config_file_read(admin_path(DROP_IN));
 
     if (!admin_unit_can_name(dir))
         return admin_fail("the data directory must be an absolute path without \", \\ and %%");
     if (admin_make_dir(dir, 0700) < 0)
         return -1;
+    if (old != NULL && strcmp(old, text) == 0)
+        return 0;
     return admin_write_file(admin_path(DROP_IN), bytes_str(text), 0644);
 }
 
