@@ -113,7 +113,7 @@ class Round:
                     return stream.code == 0 or "already exists" in stream.text or "user name is empty" in stream.text
                 until(f"{name} succeeds", is_done, self.timeout_s)
         # The v2 clients stay anonymous, as in a cluster whose logins are older than the role guest.
-        root = {"Authorization": "Basic " + base64.b64encode(f"root:{careless.PASSWORD}".encode()).decode()}
+        root = wire.basic(f"root:{careless.PASSWORD}")
         until("v2 is open", lambda: wire.http_call(endpoint, "DELETE", "/v2/auth/roles/guest", b"", root)[0] in (200, 404), self.timeout_s)
 
     def status(self, member):
