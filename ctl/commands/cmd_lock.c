@@ -251,6 +251,7 @@ static void observe(struct ctl *c, struct ctl_session *s, const char *name)
             &(struct ctl_watch_args){.key = request.key,
                                      .range_end = request.range_end,
                                      .revision = (r->header != NULL ? r->header->revision : 0) + 1,
+                                     .polls_progress = true,
                                      .on_response = on_response,
                                      .on_ended = on_ended,
                                      .user = &o});

@@ -279,7 +279,8 @@ static int run_make_mirror(struct ctl *c, struct ctl_args *a)
     const char *to_prefix = ctl_args_string(a, "dest-prefix");
     int64_t revision = ctl_args_int(a, "rev") - 1;
     struct loop_timer *timer;
-    struct ctl_watch_args watch = {.on_response = on_response, .on_ended = on_ended, .user = &m};
+    struct ctl_watch_args watch = {
+        .polls_progress = true, .on_response = on_response, .on_ended = on_ended, .user = &m};
     struct ctl_watch *w;
 
     if (a->argc != 1)

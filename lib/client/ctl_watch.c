@@ -1,8 +1,8 @@
 /*
  * See ctl_watch.h.
  *
- * The last revision of a quiet key is soon compacted, and no watch could resume there. So this polls
- * for progress, and keeps the responses to itself.
+ * The last revision of a quiet key is soon compacted, and no watch could resume there. So this can
+ * poll for progress, and keeps the responses to itself.
  *
  * Older releases of etcd report progress regardless of undelivered events. They are recognized by
  * their response to a progress request on a stream that has no watch yet, and are not polled.
@@ -16,7 +16,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { AGAIN_MS = 200, POLL_MS = 1000, LOGINS_MAX = 10, NO_WATCH_ID = -1 };
+enum { AGAIN_MS = 200, POLL_MS = 10000, LOGINS_MAX = 10, NO_WATCH_ID = -1 };
 
 struct ctl_watch {
     struct loop *loop;
@@ -170,7 +170,8 @@ static void watch_create(void *user)
                                                                 .handler = &handler,
                                                                 .user = w});
     w->is_created = w->is_progress_unreliable = false;
-    send_progress_request(w);
+    if (w->args.polls_progress)
+        send_progress_request(w);
     grpc_rpc_send(w->call, &request.base);
 }
 
@@ -185,7 +186,8 @@ struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
     w->next_revision = args->revision;
     w->timer = loop_timer_new(loop, "watch", watch_create, w);
     w->poll = loop_timer_new(loop, "watch progress", poll_progress, w);
-    loop_timer_start(w->poll, POLL_MS, POLL_MS);
+    if (args->polls_progress)
+        loop_timer_start(w->poll, POLL_MS, POLL_MS);
     watch_create(w);
     return w;
 }

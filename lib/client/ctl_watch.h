@@ -16,6 +16,9 @@ struct ctl_watch_args {
     ProtobufCBinaryData key, range_end; /* borrowed for the watch's life */
     int64_t revision;                   /* 0: now */
     bool prev_kv, progress_notify;
+    /* For an owner that cannot start over after a compaction. It costs the member requests, and a
+     * proxy cannot share such a watch. */
+    bool polls_progress;
     /* Each answer but the one that says "created". */
     void (*on_response)(void *user, const Etcdserverpb__WatchResponse *response);
     /* The watch is over; it must still be freed, also from here. message: see ctl_watch_reason for
@@ -26,7 +29,7 @@ struct ctl_watch_args {
 struct ctl_watch *ctl_watch_new(struct loop *loop, struct grpc_channel *client,
                                 const struct ctl_watch_args *args);
 void ctl_watch_free(struct ctl_watch *w);
-void ctl_watch_request_progress(struct ctl_watch *w);
+void ctl_watch_request_progress(struct ctl_watch *w); /* only with polls_progress */
 /* Why the server cancelled, in its words; free() */
 char *ctl_watch_reason(const Etcdserverpb__WatchResponse *response);
 
