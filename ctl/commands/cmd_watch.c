@@ -165,6 +165,7 @@ static void watching_start(struct watching *w, const struct ctl_args *a)
                                  .revision = ctl_args_int(a, "rev"),
                                  .prev_kv = ctl_args_bool(a, "prev-kv"),
                                  .progress_notify = ctl_args_bool(a, "progress-notify"),
+                                 .polls_progress = true,
                                  .on_response = on_response,
                                  .on_ended = on_ended,
                                  .user = w,
