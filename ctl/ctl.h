@@ -51,6 +51,8 @@ struct ctl {
     bool hex;
     bool is_quiet;     /* set by a command that reports unreachable endpoints itself */
     bool defers_login; /* set by a command that must start while the cluster is unreachable */
+    bool
+        is_socket_implied; /* the only endpoint is the admin socket, which the user has not named */
     char **endpoints;
     size_t endpoint_count;
     uint64_t dial_ns, command_ns; /* 0: no limit */

@@ -226,6 +226,7 @@ static void prefer_admin_socket(struct ctl *c)
     if (url != NULL && admin_socket_replaces(c, url, c->endpoints[0])) {
         free(c->endpoints[0]);
         c->endpoints[0] = TAKE(url);
+        c->is_socket_implied = true;
     }
 }
 
@@ -380,6 +381,17 @@ static void warn_unreachable(const char *endpoint, const char *why)
             (const char *)escaped.data);
 }
 
+/* There is no falling back on the default endpoint, which requires a login. */
+static void warn_implied_socket(const char *endpoint, const char *why)
+{
+    CLEANUP(freep) char *text = xasprintf(
+        "%s; without a login, this command can use only this host's member, through its admin "
+        "socket. With --user, it can continue at other members",
+        why);
+
+    warn_unreachable(endpoint, text);
+}
+
 /* NULL and *ret_error when the endpoints or the user are refused. */
 static struct grpc_channel *connect_to(struct ctl *c, char **endpoints, size_t count,
                                        struct grpc_error *ret_error)
@@ -404,7 +416,9 @@ static struct grpc_channel *connect_to(struct ctl *c, char **endpoints, size_t c
                                   .answer_bytes_max = c->answer_bytes_max,
                                   .token = ctl_args_string(c->args, "auth-jwt-token"),
                                   .user_agent = "conclavectl",
-                                  .on_unreachable = c->is_quiet ? NULL : warn_unreachable,
+                                  .on_unreachable = c->is_quiet            ? NULL
+                                                    : c->is_socket_implied ? warn_implied_socket
+                                                                           : warn_unreachable,
                               },
                               &why);
     if (client == NULL) {

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import tempfile
 
+from tests.examples.support import Site
 from tests.lib import Cluster, expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster as PlainCluster
@@ -53,6 +54,26 @@ def test_root_needs_no_login_on_a_members_host():
             expect("a put in the other cluster", plain("put", "k", "other").stdout, b"OK\n")
         expect("the other cluster's value", must(other.members[0], "get", "k"), "k\nother\n")
         expect("this cluster's value", plain("--admin", "get", "k").stdout, b"k\nv\n")
+
+
+@options(namespaces=True)
+def test_implied_socket_names_the_way_to_other_members():
+    with Site() as site:
+        member = site.plan(1, ["--bcrypt-cost=4"])
+        os.makedirs(f"{member.dir}/run/conclave")
+        site.cluster.flags += [f"--admin-socket={member.dir}/run/conclave/admin.sock", f"--listen-client-urls={member.client_url},http://127.0.0.1:2379"]
+        site.cluster.start()
+        site.enable_logins("k")
+        site.put("k", "value")
+        for name in "ETCDCTL_USER", "ETCDCTL_ENDPOINTS":
+            del site.environment[name]
+        commands = [site.start("conclavectl", "--dial-timeout=10s", "--command-timeout=60s", *words, CONCLAVE_ROOT=member.dir)
+                    for words in (["watch", "--rev=1", "k"], ["lock", "--ttl=600", "value"])]
+        for command in commands:
+            command.wait_for("value")
+        member.stop()
+        for command in commands:
+            command.wait_for("With --user, it can continue at other members")
 
 
 def expect_no_silent_wait(endpoint, directory, cause):
