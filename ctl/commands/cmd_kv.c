@@ -9,6 +9,7 @@
 #include "ctl/ctl.h"
 #include "ctl/print/lease_id.h"
 #include "ctl/print/print.h"
+#include "ctl/session/ctl_grant.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
@@ -55,14 +56,15 @@ void cmd_put_request(const struct ctl_args *a, bool may_read_stdin, Etcdserverpb
 
 static int64_t grant_lease(struct ctl *c, int64_t ttl_s)
 {
-    Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
-    Etcdserverpb__LeaseGrantResponse *granted;
+    struct grpc_error error = {0};
+    struct ctl_grant grant;
     int64_t id;
 
-    request.ttl = ttl_s;
-    granted = ctl_ask(c, &etcd_method_lease_grant, &request);
-    id = granted->id;
-    ctl_answer_free(granted);
+    ctl_connect(c);
+    if (ctl_grant(c, ttl_s, c->command_ns, &grant, &error) != 0)
+        ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+    id = grant.response->id;
+    ctl_answer_free(grant.response);
     return id;
 }
 

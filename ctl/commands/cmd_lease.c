@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
+#include "ctl/session/ctl_grant.h"
 #include "ctl/session/ctl_keepalive.h"
 #include "ctl/print/lease_id.h"
 #include "lib/api/errors.h"
@@ -22,7 +23,7 @@ static int64_t lease_id(const char *text)
     return id;
 }
 
-/* The answer, or the end: in etcdctl's words for `what` ("grant"), or in the server's for NULL. */
+/* The answer, or the end: in etcdctl's words for `what` ("revoke"), or in the server's for NULL. */
 static void *ask(struct ctl *c, const struct etcd_method *method, const void *request,
                  const char *what)
 {
@@ -48,15 +49,20 @@ static void json_open(const Etcdserverpb__ResponseHeader *header)
 
 static int run_grant(struct ctl *c, struct ctl_args *a)
 {
-    Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
     Etcdserverpb__LeaseGrantResponse *r;
+    struct grpc_error error = {0};
+    struct ctl_grant grant;
+    int64_t ttl_s;
     char *why = NULL;
 
     if (a->argc != 1)
         ctl_die(CTL_EXIT_BAD_ARGS, "lease grant command needs TTL argument");
-    if (ctl_parse_int(a->argv[0], 10, &request.ttl, &why) != 0)
+    if (ctl_parse_int(a->argv[0], 10, &ttl_s, &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "bad TTL (%s)", why);
-    r = ask(c, &etcd_method_lease_grant, &request, "grant");
+    ctl_connect(c);
+    if (ctl_grant(c, ttl_s, c->command_ns, &grant, &error) != 0)
+        ctl_die(CTL_EXIT_ERROR, "failed to grant lease (%s)", error.message);
+    r = grant.response;
     if (c->format == CTL_FORMAT_JSON) {
         json_open(r->header);
         printf("\"ID\":%" PRId64 ",\"TTL\":%" PRId64 ",\"Error\":", r->id, r->ttl);

@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
+#include "ctl/session/ctl_grant.h"
 #include "ctl/session/ctl_keepalive.h"
 #include "lib/client/ctl_watch.h"
 #include "lib/api/errors.h"
@@ -226,6 +227,8 @@ static void failed(struct ctl_registration *r, int code, int outcome, const char
 {
     bool is_refused = is_refusal(r, code, outcome);
 
+    if (outcome == OUT_UNHEALTHY)
+        message = CTL_GRANTS_PAUSED;
     r->must_read = true;
     r->next_request_ms = loop_now_ms(r->c->loop) + (is_refused ? REFUSED_RETRY_MS : RETRY_MS);
     if (is_refused && !r->was_registered) {

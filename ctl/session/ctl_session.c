@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include "ctl/session/ctl_grant.h"
 #include "ctl/session/ctl_keepalive.h"
 #include "lib/client/ctl_watch.h"
 #include "lib/api/errors.h"
@@ -68,6 +69,14 @@ NORETURN static void time_out(struct ctl_session *s, const char *why)
     ctl_die(CTL_EXIT_LOCK_TIMEOUT, NOT_IN_TIME "%s", why);
 }
 
+NORETURN static void die_of_error(struct ctl_session *s, const struct grpc_error *error)
+{
+    if (s->deadline_ns != 0 &&
+        (s->lost || error->code == GRPC_DEADLINE_EXCEEDED || error->code == GRPC_UNAVAILABLE))
+        time_out(s, error->message); /* A later try may succeed. */
+    ctl_die(CTL_EXIT_ERROR, "%s", error->message);
+}
+
 /* As ctl_ask, within the time limit of the wait. */
 static void *ask(struct ctl_session *s, const struct etcd_method *method, const void *request)
 {
@@ -75,23 +84,20 @@ static void *ask(struct ctl_session *s, const struct etcd_method *method, const 
     struct grpc_error error = {0};
 
     if (grpc_channel_unary(s->c->client, method, request, time_left_ns(s, s->c->command_ns),
-                           &answer, &error) == 0)
-        return answer;
-    if (s->deadline_ns != 0 &&
-        (s->lost || error.code == GRPC_DEADLINE_EXCEEDED || error.code == GRPC_UNAVAILABLE))
-        time_out(s, error.message); /* A later try may succeed. */
-    ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+                           &answer, &error) != 0)
+        die_of_error(s, &error);
+    return answer;
 }
 
 struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s, int64_t wait_ns)
 {
     static const struct ctl_keepalive_handler handler = {.on_lost = on_lost};
-    Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
+    struct grpc_error error = {0};
+    struct ctl_grant grant;
     Etcdserverpb__LeaseGrantResponse *granted;
     struct ctl_session *s = xcalloc(1, sizeof(*s));
 
     s->c = c;
-    request.ttl = ttl_s;
     ctl_globals(c); /* The time to type a password does not count. */
     s->may_queue = wait_ns != 0;
     if (wait_ns != CTL_WAIT_FOREVER) {
@@ -99,9 +105,11 @@ struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s, int64_t wait_n
         c->defers_login = true;
     }
     ctl_connect(c);
-    c->command_ns = 0; /* who waits for others as long as it takes waits for the cluster too */
-    s->requested_ns = ctl_lease_clock_ns();
-    granted = ask(s, &etcd_method_lease_grant, &request);
+    /* Who waits for others as long as it takes waits for the cluster too. */
+    if (ctl_grant(c, ttl_s, time_left_ns(s, 0), &grant, &error) != 0)
+        die_of_error(s, &error);
+    granted = grant.response;
+    s->requested_ns = grant.requested_ns;
     s->ttl_ns = (uint64_t)MAX(granted->ttl, (int64_t)1) * UINT64_C(1000000000);
     c->command_ns = s->ttl_ns; /* then it is lost */
     s->lease = granted->id;

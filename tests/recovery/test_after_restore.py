@@ -6,6 +6,7 @@ import shutil
 import grpc
 
 from tests.cluster.shared.backups import backup, ctl, must
+from tests.examples.support import Site
 from tests.lib import Cluster, Failure, expect, expect_in, options, start_together, until
 from tests.lib.bucket import Bucket
 from tests.lib.client import error_of
@@ -94,6 +95,28 @@ def test_lock_that_has_changed_hands():
             must(0, "", *ctl(member), "snapshot", "status", backup(member))
             successor = until("a lease is granted", lambda: client.grant(TTL_S), 120, despite=grpc.RpcError)
             expect("the next token is higher", client.put(f"lock/{successor:x}", lease=successor).header.revision > token)
+
+
+def test_commands_wait_for_leases():
+    reason = "grants no leases for up to a minute after a restore or rescue"
+    with Site() as site:
+        member = site.plan(1)
+        os.chdir(site.cluster.start().dir)
+        site.ctl("put", "--ttl=20", "session", "v")
+        restore_all(site.cluster, backup(member))
+        # The lock's TTL is shorter than the pause, so it must count from the attempt that succeeds.
+        ending = [site.start("conclavectl", "--command-timeout=5m", *words.split()) for words in
+                  ("lease grant 60", "put --ttl=60 k v", "lock --ttl=10 --wait-timeout=5m a sleep 1", "lock b true")]
+        lasting = {"leads": site.start("conclavectl", "elect", "leads", "me"),
+                   "registered": site.start("conclavectl", "register", "service", "here")}
+        hasty = {1: site.start("conclavectl", "--command-timeout=3s", "lease", "grant", "60"),
+                 75: site.start("conclavectl", "lock", "--wait-timeout=3s", "c", "true")}
+        for status, command in [*hasty.items(), *((0, command) for command in ending)]:
+            expect(f"the status of {command.command}", command.status(), status)
+        for word, command in lasting.items():
+            command.wait_for(word)
+        for command in [*ending, *lasting.values()]:
+            expect(f"the reasons that {command.command} gives", command.output().count(reason), 1)
 
 
 def test_logins_stay_on_and_revoked_users_need_a_choice():
