@@ -2,6 +2,7 @@
 #include "restore/etcd_peers.h"
 
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include "lib/client/request.h"
@@ -19,7 +20,8 @@ enum {
 };
 
 struct round {
-    struct buf etcds; /* the URLs at which etcd responds */
+    struct buf *etcds;    /* the URLs at which etcd responds */
+    struct buf *failures; /* the URLs without a sign of a host, and why */
     bool reaches_any;
 };
 
@@ -41,34 +43,60 @@ static void ask(const struct takeover *t, const struct store_member *m, struct r
 
         if (request_send(&args, &r) && !r.peer.is_conclave &&
             r.peer.cluster_id == t->log.cluster_id)
-            buf_appendf(&round->etcds, "%s%s", round->etcds.len != 0 ? ", " : "", args.url);
-        round->reaches_any = round->reaches_any || r.contact.reach > REACH_NONE;
+            buf_appendf(round->etcds, "%s%s", round->etcds->len != 0 ? ", " : "", args.url);
+        if (r.contact.reach > REACH_NONE)
+            round->reaches_any = true;
+        else
+            buf_appendf(round->failures, "%s%s: %s", round->failures->len != 0 ? "; " : "",
+                        args.url, r.contact.why);
     }
+}
+
+/* Returns what the migration has to wait for (free()), or NULL. */
+static char *find_obstacle(const struct takeover *t, bool *has_seen_etcd)
+{
+    CLEANUP(buf_fini) struct buf etcds = BUF_INIT, failures = BUF_INIT;
+    struct round round = {.etcds = &etcds, .failures = &failures};
+    bool needs_peer = *has_seen_etcd;
+
+    for (size_t i = 0; i < t->members.count; i++) {
+        const struct store_member *m = &t->members.list[i];
+
+        if (!m->removed && m->id != t->log.member_id) {
+            ask(t, m, &round);
+            needs_peer = needs_peer || !m->is_learner;
+        }
+    }
+    if (etcds.len != 0) {
+        *has_seen_etcd = true;
+        return xasprintf("etcd still runs at %.*s, and its members cannot form a cluster with "
+                         "Conclave's. Stop etcd on all members to continue",
+                         (int)etcds.len, (const char *)etcds.data);
+    }
+    /* An outage of this host's network does not show that etcd has stopped. */
+    if (round.reaches_any || !needs_peer || failures.len == 0)
+        return NULL;
+    return xasprintf("no other member's host can be reached, so etcd may still run there (%.*s). "
+                     "The migration continues once one of them accepts or refuses a connection",
+                     (int)failures.len, (const char *)failures.data);
 }
 
 void etcd_peers_await_stop(const struct takeover *t)
 {
-    CLEANUP(freep) char *waiting = NULL;
+    CLEANUP(freep) char *last = NULL;
     struct log_pace pace = {0};
+    bool has_seen_etcd = false;
 
-    for (;; sleep(1)) {
-        struct round round = {.etcds = BUF_INIT};
+    for (char *obstacle; (obstacle = find_obstacle(t, &has_seen_etcd)) != NULL; sleep(1)) {
+        CLEANUP(freep) char *text = xasprintf(
+            "not migrating yet: %s. Until then, etcd's data is unchanged, and etcd can be started "
+            "here again",
+            obstacle);
 
-        for (size_t i = 0; i < t->members.count; i++)
-            if (!t->members.list[i].removed && t->members.list[i].id != t->log.member_id)
-                ask(t, &t->members.list[i], &round);
-        if (round.etcds.len != 0) {
-            free(waiting);
-            waiting = xasprintf(
-                "not migrating yet: etcd still runs at %.*s, and its members cannot form a cluster "
-                "with Conclave's. Stop etcd on all members to continue. Until then, etcd's data "
-                "is unchanged, and etcd can be started here again",
-                (int)round.etcds.len, (const char *)round.etcds.data);
-            buf_fini(&round.etcds);
-        } else if (waiting == NULL || round.reaches_any) {
-            return; /* An outage of this host's network does not show that etcd has stopped. */
-        }
-        if (log_pace_every(&pace, REMIND_MS, clock_monotonic_ms(), NULL))
-            report(REPORT_WARNING, waiting);
+        if (log_pace_every(&pace, REMIND_MS, clock_monotonic_ms(), NULL) || last == NULL ||
+            strcmp(obstacle, last) != 0)
+            report(REPORT_WARNING, text);
+        free(last);
+        last = obstacle;
     }
 }

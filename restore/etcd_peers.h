@@ -7,7 +7,8 @@
 
 struct takeover;
 
-/* Returns once no other member of etcd's member list responds as etcd. Reports what it waits for. */
+/* Returns once no other member of etcd's member list responds as etcd, and the host of one has been
+ * reached, which the only voter does not need. Reports what it waits for. */
 void etcd_peers_await_stop(const struct takeover *t);
 
 #endif

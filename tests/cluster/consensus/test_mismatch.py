@@ -11,6 +11,7 @@ from tests.cluster.shared.membership import ctl
 from tests.cluster.shared.second_cluster import has, wipe, write
 from tests.lib import Cluster, expect, options, start_together, until
 from tests.lib.harness import Target
+from tests.lib.network import ip
 from tests.lib.ports import free_port
 
 NOT_ETCD = "etcd ignores them"
@@ -165,3 +166,19 @@ def test_migration_waits_while_peers_run_etcd():
         second.target = conclave
         start_together([second])
         until("the key is migrated", lambda: has(first, "precious"))
+
+
+@options(not_on_etcd="it tests the move from etcd", namespaces=True)
+def test_migration_waits_until_it_reaches_a_peer():
+    address = "10.99.0.2"  # The test's own network has no route there at first.
+    with Cluster(2, target=Target("etcd")) as cluster:
+        first, second = cluster.start().members
+        write(first, "precious")
+        ctl(first, "member", "update", f"{second.status().header.member_id:x}", f"--peer-urls=http://{address}:2380")
+        cluster.stop(settle=False)
+        first.target = Target.from_environment()
+        first.launch()
+        first.wait_log(f"no other member's host can be reached, so etcd may still run there (http://{address}:2380", first.start_mark())
+        first.expect_not_logged("took over etcd's data")
+        ip(f"address add {address}/32 dev lo")
+        first.wait_log("took over etcd's data", first.start_mark())
