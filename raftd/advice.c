@@ -67,7 +67,7 @@ static char *managed_steps(const struct raftd_self *self)
     CLEANUP(freep) char *name = advice_word(self->name);
 
     return xasprintf("To join again as a new member, get a token from `conclave token create` on "
-                     "another member, and run `conclave join --replace %s TOKEN` here",
+                     "another member, and run `conclave join --replace %s` here",
                      name);
 }
 

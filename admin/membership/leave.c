@@ -22,7 +22,7 @@
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"
 
 #define REMOVED_ADVICE                                                                             \
-    "this host was removed, so the cluster gives it no certificate for a proxy. To make it an application host, run `conclave leave`, and then `conclave join --proxy TOKEN` with a token from a member"
+    "this host was removed, so the cluster gives it no certificate for a proxy. To make it an application host, run `conclave leave`, and then `conclave join --proxy` with a token from a member"
 
 enum { SURVEY_MS = 3000 };
 

@@ -469,7 +469,7 @@ int managed_give_way(struct managed *m)
     if (admin_systemctl("disable", "--quiet", "--now", UNIT_MEMBER) < 0)
         return -1;
     return admin_fail(
-        "Its member is now stopped. To make it a member of that cluster, get a token there and run `conclave join TOKEN` here");
+        "Its member is now stopped. To make it a member of that cluster, get a token there and run `conclave join` here");
 }
 
 int managed_take_over(struct managed *m, const char *expel, json_t *result)

@@ -45,7 +45,8 @@ static int check_members(const struct secure_host *h, const struct etcd_members 
                            *name != '\0' ? name : address, why);
     }
     if (r < 0)
-        admin_fail("nothing was changed. Run `conclave secure TOKEN` on each such host first");
+        admin_fail(
+            "nothing was changed. Run `conclave secure --token-file -` on each such host first, and paste a token");
     return r;
 }
 

@@ -138,8 +138,8 @@ static void check_managed_files(struct host_survey *host, bool has_key)
         is_denied ? "Run this command as root."
         : has_key
             ? "On a member, conclave-trust.service writes ca.pem and host.pem again. Otherwise, "
-              "run `conclave join TOKEN` again, with this host's --proxy or --standby."
-            : "Get a new key with `conclave join --replace NAME TOKEN`, with this host's name "
+              "run `conclave join` again, with this host's --proxy or --standby."
+            : "Get a new key with `conclave join --replace NAME`, with this host's name "
               "and its --proxy or --standby, if any.");
 }
 
@@ -192,7 +192,7 @@ void status_add_certificates(struct host_survey *s)
     s->is_removed = host.is_removed || is_refused_as_removed(s);
     if (s->is_removed)
         host_survey_fail(s, "this host was removed from the cluster",
-                         "To return, run `conclave join TOKEN` with a token from the cluster. To "
+                         "To return, run `conclave join` with a token from the cluster. To "
                          "stay out, run `conclave leave`.");
     else
         check_managed_files(s, true);

@@ -330,7 +330,7 @@ static int fail_without_config(void)
         return admin_fail_usage("%s is missing too", admin_path(ADMIN_CONFIG));
     return admin_fail_usage(
         "this host is the %s %s of the cluster %s, but %s is missing. To write it "
-        "again, run `conclave join TOKEN`, with this host's --proxy, --standby or --data-dir, if any",
+        "again, run `conclave join`, with this host's --proxy, --standby or --data-dir, if any",
         trust_role_name(host.role), host.name, host.cluster, admin_path(ADMIN_CONFIG));
 }
 

@@ -247,7 +247,7 @@ int trust_stay_with_quorum(const char *dir, const char *key, const json_t *reque
         "the cluster is split: one member has declared the others lost, but they "
         "may still run. This host stays with them, and cannot renew there: %s. It "
         "follows that member once they have shown no quorum for five minutes. To move "
-        "it at once, get a token there and run `conclave join TOKEN` here, with this "
+        "it at once, get a token there and run `conclave join` here, with this "
         "host's --proxy or --standby",
         e->text);
 }

@@ -231,10 +231,10 @@ int trust_poll_fail(const struct trust_poll *p, struct trust_error *e)
     if (p->refuser != NULL)
         return trust_fail(
             e, TRUST_UNREACHABLE,
-            "the member at %s says that this host was removed, but it may have been rescued, and too few members on this host's side respond to confirm that%s%s. To move this host to that member's cluster, get a token there and run `conclave join TOKEN` here, with this host's --proxy or --standby, if any",
+            "the member at %s says that this host was removed, but it may have been rescued, and too few members on this host's side respond to confirm that%s%s. To move this host to that member's cluster, get a token there and run `conclave join` here, with this host's --proxy or --standby, if any",
             p->refuser, colon, p->best.text);
     return trust_fail(
         e, TRUST_UNREACHABLE,
-        "the member at %s seems to have been rescued, and no member on this host's side responds%s%s. If they are lost, an application host or standby follows the rescued member by itself, which can take five minutes. To move at once, run `conclave join TOKEN` with this host's --proxy or --standby, if any",
+        "the member at %s seems to have been rescued, and no member on this host's side responds%s%s. If they are lost, an application host or standby follows the rescued member by itself, which can take five minutes. To move at once, get a token from that member, and run `conclave join` here, with this host's --proxy or --standby, if any",
         p->other_side, colon, p->best.text);
 }

@@ -50,12 +50,12 @@ def refused_soon(host, command, *words, undo="true"):
     return errors[-1]
 
 
-def follow(host, message, start, flags="", **words):
-    """Runs the command in backquotes that begins with `start`."""
+def follow(host, message, start, flags="", token=None, **words):
+    """Runs the command in backquotes that begins with `start`, and pastes the token."""
     command = re.search(f"`({start}[^`]*)`", message)[1]
     for word, value in words.items():
         command = command.replace(word, value)
-    return host.sh(f"{command} {flags}")
+    return host.sh(f"echo {token} | " * bool(token) + f"{command} {flags}")
 
 
 def members(host):

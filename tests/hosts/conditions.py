@@ -154,7 +154,7 @@ def clone(s, rng, victim):
     s.wait_until_whole()
     s.switch_on(s.clone)
     s.victim = s.clone
-    s.intent = f"conclave join --name n4 {'--proxy' if victim is s.app else f'--address {s.clone.address}'} TOKEN"
+    s.intent = f"conclave join --name n4 {'--proxy' if victim is s.app else f'--address {s.clone.address}'}"
     yield f"is a clone of {victim.name}" + " with a new machine ID" * has_new_id
     has_joined = "n4" in s.voters(victim if victim is not s.app else s.n1)
     if has_joined:

@@ -1,5 +1,6 @@
 """An operator who runs every command that a message has in backquotes, whatever condition the sentence sets, and
-then the commands that those suggest. The operator fills in the words in capitals, and adds --yes."""
+then the commands that those suggest. The operator fills in the words in capitals, adds --yes, and pastes a
+token when it joins a host."""
 
 import dataclasses
 import re
@@ -48,7 +49,7 @@ class Operator:
             if host is s.n3 and "--data-dir" not in command:
                 command += " --data-dir /data/c"
         words = {"NAME": lambda: (s.victim if command.startswith("conclave remove") else host).name,
-                 "ADDRESS": lambda: host.address, "TOKEN": lambda: s.token("proxy" if is_proxy else "member")}
+                 "ADDRESS": lambda: host.address}
         for word in re.findall(r"(?<= )[A-Z_]{2,}\b", command):
             if not (value := word in words and words[word]()):
                 return None
@@ -56,6 +57,10 @@ class Operator:
         if command.startswith("conclave ") and "--yes" not in command and \
                 "--yes" in host.sh(" ".join(command.split()[:2]) + " --help", status=None):
             command += " --yes"
+        if command.startswith("conclave join"):
+            if not (token := s.token("proxy" if is_proxy else "member")):
+                return None
+            command += f" <<END\n{token}\nEND"
         return command
 
     def run(self, host, command):

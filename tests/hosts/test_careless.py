@@ -215,7 +215,7 @@ def recover(s, rng):
         s.say("the advice has not helped")
         operator.run(victim, "conclave leave --force --yes")
         is_known = victim is s.app or victim.name in s.voters(with_learners=True)
-        join = operator.fill_in(Advice(f"conclave join {'--replace NAME ' * is_known}TOKEN", victim))
+        join = operator.fill_in(Advice("conclave join" + " --replace NAME" * is_known, victim))
         expect(f"{s.bystanders()[0].name} creates no token", join)
         operator.run(victim, join)
 

@@ -137,7 +137,7 @@ def lost_data_is_replaced_as_the_log_says(s):
     s.n2.wait("journalctl -u conclave | grep 'To join again'")
     advice = s.n2.sh("journalctl -u conclave | grep -m1 'To join again'")
     token = re.search(r"conclave1_\S+", follow(s.n1, advice, "conclave token"))[0]
-    follow(s.n2, advice, "conclave join", "--yes", TOKEN=token)
+    follow(s.n2, advice, "conclave join", "--yes", token=token)
     expect_members(s.n1, "n1", "n2", "n3")
     s.planned_exits += s.n2.exits()
 
@@ -226,7 +226,7 @@ def second_rescue_gives_way(s):
     s.n2.sh(f"test $(systemctl is-active conclave) = inactive; grep -c force-new {CONFIG} | grep -x 0")
     for host in pair:
         ip(host, f"rule delete {rule}")
-    follow(s.n2, advice, "conclave join", "--yes", TOKEN=re.search(r"conclave1_member\S+", said)[0])
+    follow(s.n2, advice, "conclave join", "--yes", token=re.search(r"conclave1_member\S+", said)[0])
     s.n2.sh("systemctl is-enabled conclave")
     expect_members(s.n1, "n1", "n2")
 

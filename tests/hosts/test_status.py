@@ -161,13 +161,13 @@ def errors_of_the_file_have_priority(s):
 
 
 def lost_files_are_written_again(s):
-    for path, advice, flags in (("/var/lib/conclave_trust/ca.pem", "`conclave join TOKEN`", ""),
-                                (CONFIG, "`conclave join TOKEN`", ""),
-                                ("/var/lib/conclave_trust/host.key", "`conclave join --replace NAME TOKEN`", "--replace app --yes")):
+    for path, advice, flags in (("/var/lib/conclave_trust/ca.pem", "`conclave join`", ""),
+                                (CONFIG, "`conclave join`", ""),
+                                ("/var/lib/conclave_trust/host.key", "`conclave join --replace NAME`", "--replace app --yes")):
         token = s.n1.sh("conclave token create --role proxy -q").strip()
         s.app.sh(f"systemctl stop conclave-trust; rm {path}")
         expect_in(advice, s.app.sh("conclave doctor 2>&1", status=2))
-        s.app.sh(f"conclave join --proxy {flags} {token}")
+        s.app.sh(f"echo {token} | conclave join --proxy {flags}")
         s.app.wait("conclave status")
 
 

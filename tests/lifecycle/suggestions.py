@@ -22,6 +22,8 @@ COMMAND = re.compile("|".join([
 ]))
 DESTRUCTIVE = re.compile(r"\brm -|empty (its|the) data|purge the|data.dir\w* [\w ]*must be removed|"
                          r"(delete|remove|wipe) (its|the|this member's) (data|wal)", re.I)
+# Other users can read a command line, and the shell keeps it.
+EXPOSES_TOKEN = re.compile(r"conclave (join|secure)\b[^`]* TOKEN\b")
 
 
 def read(path):
@@ -61,13 +63,15 @@ def messages():
 
 
 def audit(phrases):
-    """The complaints about messages that suggest a command and contain none of the phrases, or advise a deletion."""
+    """The complaints about messages that suggest a command and contain none of the phrases, or give harmful advice."""
     complaints, unused = [], set(phrases)
     for place, text in messages():
         found = {phrase for phrase in phrases if phrase in text}
         unused -= found
         if DESTRUCTIVE.search(text):
             complaints.append(f"{place} advises a deletion: {text}")
+        elif EXPOSES_TOKEN.search(text):
+            complaints.append(f"{place} puts a token on a command line: {text}")
         elif COMMAND.search(text) and not found:
             complaints.append(f"{place} suggests a command that no test of test_advice.py follows: {text}")
     return complaints + [f"no message contains '{phrase}'" for phrase in sorted(unused)]

@@ -187,7 +187,7 @@ def test_removed_host_is_refused_before_any_change():
         wal.touch()
         for command, phrase in (("rescue --force --expel=n1,n2", "says that n3 was removed"),
                                 ("restore backup.db --expel=n1,n2", "says that n3 was removed"),
-                                ("leave --keep-proxy", "`conclave join --proxy TOKEN`")):
+                                ("leave --keep-proxy", "`conclave join --proxy`")):
             expect_refusal(n3, f"{command} --timeout=10s", phrase)
             expect(f"whether the data is in place after {command}", wal.exists(), True)
 

@@ -633,7 +633,7 @@ def test_status_host_without_access(target):
         app.write("host.json", json.dumps(record).encode())
         finds([*conclave, "doctor"], quorum="failed: .* -> Start a majority[^`]*`conclave status` there[^`]*$",
               members="warning: .* -> That is this host's proxy")
-        for name, advice in (("ca.pem", "`conclave join TOKEN`"), ("host.pem", "`conclave join TOKEN`"), ("host.key", "--replace NAME")):
+        for name, advice in (("ca.pem", "`conclave join`"), ("host.pem", "`conclave join`"), ("host.key", "--replace NAME")):
             os.rename(f"{app.trust}/{name}", app.dir + "/aside")
             both_say(name, advice)
             must(1, name, *start)
