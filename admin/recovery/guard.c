@@ -142,7 +142,7 @@ int guard_check_removal(struct guard *g, const struct managed *m)
 
         if (!is_silent_member(g, name) && trust_is_refused_at(m->trust_dir, host->value))
             return admin_fail(
-                "%s says that %s was removed from the cluster, so nothing was changed. Recover that cluster on one of its members. To return to it, get a token there and run `conclave join TOKEN` here. Only if %s was removed itself, or is on the side of a rescue that you have given up, stop Conclave there and run this command again",
+                "%s says that %s was removed from the cluster, so nothing was changed. Recover that cluster on one of its members. To return to it, get a token there and run `conclave join` here. Only if %s was removed itself, or is on the side of a rescue that you have given up, stop Conclave there and run this command again",
                 name, g->own_name, name);
     }
     return 0;
