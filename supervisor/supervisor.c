@@ -164,8 +164,11 @@ static uint64_t fill_conf(void *user, struct child *c, struct buf *out)
 {
     struct supervisor *sv = user;
     uint64_t generation = datadir_next_generation(sv->args.datadir);
+    unsigned int daemon = daemon_kind_find(child_kind(c))->mask;
 
-    settings_write(sv->args.settings, daemon_kind_find(child_kind(c))->mask, out);
+    settings_write(sv->args.settings, daemon, out);
+    if (daemon == FOR_RAFTD && drift_records_bootstrap(sv->args.settings))
+        buf_appendf(out, "records-bootstrap=true\n");
     write_conf(sv, c, generation, out);
     return generation;
 }

@@ -16,7 +16,6 @@
 #include "lib/conf/size.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
-#include "lib/settings/drift.h"
 #include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
@@ -527,8 +526,6 @@ void settings_write(const struct settings *s, unsigned int daemon, struct buf *o
     if (daemon == FOR_RAFTD && settings_bool(s, "force-new-cluster") &&
         !s->values[must_find("force-new-cluster")].overridden)
         buf_appendf(out, "force-new-cluster-persists=true\n");
-    if (daemon == FOR_RAFTD && drift_records_bootstrap(s))
-        buf_appendf(out, "records-bootstrap=true\n");
     if (daemon == FOR_RAFTD && s->bootstrap_refusal != NULL)
         buf_appendf(out, "bootstrap-refusal=%s\n", s->bootstrap_refusal);
 }
