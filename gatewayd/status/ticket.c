@@ -1,12 +1,10 @@
-/* See ticket.h. Neither request counts as a use of the token. */
+/* See ticket.h. The request does not count as a use of the token. */
 #include "gatewayd/status/ticket.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include "gatewayd/backend/probe.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/proto/outcome.h"
-#include "lib/proto/ticket.h"
 #include "lib/server/request.h"
 #include "lib/util/xmalloc.h"
 
@@ -17,10 +15,6 @@ struct ticket_request {
 
 static struct proto_auth_claim claim_of(const struct http_req *req)
 {
-    struct bytes ticket = http_req_header(req, TICKET_FIELD);
-
-    if (ticket.len != 0)
-        return (struct proto_auth_claim){PROTO_AUTH_CLAIM_PASSIVE_TICKET, ticket};
     return (struct proto_auth_claim){PROTO_AUTH_CLAIM_NEW_TICKET,
                                      server_bearer_token(http_req_header(req, "authorization"))};
 }
@@ -39,7 +33,6 @@ static void on_answer(struct backend_call *call, int outcome, struct bytes part,
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     struct probe *p = CONTAINER_OF(call, struct probe, backend);
-    struct proto_auth_claim claim = claim_of(p->req);
     struct proto_auth_identity answer;
 
     if (outcome == OUT_INVALID_AUTH_TOKEN) {
@@ -49,11 +42,8 @@ static void on_answer(struct backend_call *call, int outcome, struct bytes part,
     } else if (answer.stamp.len == 0) {
         server_respond_text(p->req, 400, BYTES_LIT("Authentication is not enabled.\n"));
     } else {
-        if (claim.type == PROTO_AUTH_CLAIM_NEW_TICKET) {
-            buf_appendf(&body, "%" PRIu32 " ", answer.valid_ms);
-            buf_append_bytes(&body, answer.stamp);
-            buf_append_bytes(&body, claim.value);
-        }
+        buf_append_bytes(&body, answer.stamp);
+        buf_append_bytes(&body, claim_of(p->req).value);
         server_respond_text(p->req, 200, buf_bytes(&body));
     }
 }

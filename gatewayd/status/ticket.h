@@ -1,4 +1,4 @@
-/* POST /conclave/ticket: issues a ticket for a valid token, or keeps one valid (lib/proto/ticket.h). */
+/* POST /conclave/ticket: issues a ticket for a valid token (lib/proto/ticket.h). */
 #ifndef CONCLAVE_GATEWAYD_STATUS_TICKET_H
 #define CONCLAVE_GATEWAYD_STATUS_TICKET_H
 

@@ -10,6 +10,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "lib/api/request_keys.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -36,6 +37,32 @@ static const char *common_name_of(const struct grpc_call *call)
     return server_request_connection_user(r);
 }
 
+/* Whether a field of a transaction fits the look of a lock's waiter, which learns no value. */
+static bool is_part_of_look(const struct pb_field *f)
+{
+    struct pb_reader op = pb_reader(f->bytes);
+    struct pb_field range, more;
+
+    if (f->number == PB_TXN_REQUEST__COMPARE)
+        return pb_find_u64(f->bytes, PB_COMPARE__TARGET) == KV_TARGET_CREATE;
+    return pb_next(&op, &range) && !pb_next(&op, &more) && range.type == PB_LENGTH &&
+           range.number == PB_REQUEST_OP__REQUEST_RANGE &&
+           pb_find_u64(range.bytes, PB_RANGE_REQUEST__KEYS_ONLY) != 0 &&
+           pb_find_u64(range.bytes, PB_RANGE_REQUEST__SORT_TARGET) == KV_BY_CREATE &&
+           pb_find_u64(range.bytes, PB_RANGE_REQUEST__LIMIT) == 1;
+}
+
+static bool is_look(struct bytes txn)
+{
+    struct pb_reader r = pb_reader(txn);
+    struct pb_field f;
+
+    while (pb_next(&r, &f))
+        if (f.type != PB_LENGTH || !is_part_of_look(&f))
+            return false;
+    return !r.bad;
+}
+
 /* A ticket counts only for what an open stream or a waiting lock does: it changes no key. */
 static struct bytes ticket_of(const struct grpc_call *call)
 {
@@ -48,7 +75,7 @@ static struct bytes ticket_of(const struct grpc_call *call)
     ticket = http_req_header(call->base.request->http, TICKET_FIELD);
     if (ticket.len == 0 || !bytes_eq(ticket_token(ticket), call->base.token) ||
         (m == &etcd_method_watch && !call->auth_is_passive) ||
-        (m == &etcd_method_txn && !etcd_request_reads(m, call->base.message)))
+        (m == &etcd_method_txn && !is_look(call->base.message)))
         return BYTES_EMPTY;
     return ticket;
 }

@@ -31,6 +31,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/request.h"
 #include "lib/util/containers/hmap.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -216,8 +217,9 @@ struct keep_alive {
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     struct token_holder holder;
-    size_t suspect_count; /* leases at the front of the queue, of which one was denied */
-    int end_outcome;      /* of a message that ends the stream once the queue is empty */
+    struct loop_timer *revoked; /* NULL until the token is revoked */
+    size_t suspect_count;       /* leases at the front of the queue, of which one was denied */
+    int end_outcome;            /* of a message that ends the stream once the queue is empty */
     bool half_closed;
     bool is_refused; /* and the watchdog will say so */
 };
@@ -252,6 +254,7 @@ static void free_keep_alive(struct grpc_call *call)
     loop_timer_free(state->watchdog);
     auth_stamp_unref(state->stamp);
     token_gate_release(&state->holder);
+    loop_timer_free(state->revoked);
     backlog_reset(&state->backlog);
     buf_fini(&state->waiting);
     buf_fini(&state->asked_ids);
@@ -489,6 +492,26 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     ask_for_queued(call);
 }
 
+static void end_revoked(void *user)
+{
+    struct keep_alive *state = user;
+
+    if (!state->call->base.ended)
+        grpc_fail_outcome(state->call, OUT_INVALID_AUTH_TOKEN);
+}
+
+/* A proxy must learn of a logout at once. By its next keep-alive, the members may have restarted,
+ * and would then accept its ticket. */
+static void on_suspect(struct token_holder *holder, bool is_named)
+{
+    struct keep_alive *state = CONTAINER_OF(holder, struct keep_alive, holder);
+
+    if (!is_named || !holder->is_revocable || state->revoked != NULL)
+        return;
+    state->revoked = loop_timer_new(state->call->gw->loop, "revoked token", end_revoked, state);
+    loop_timer_start(state->revoked, 0, 0);
+}
+
 static void keep_alive_begin(struct grpc_call *call)
 {
     struct keep_alive *state = xcalloc(1, sizeof(*state));
@@ -499,6 +522,8 @@ static void keep_alive_begin(struct grpc_call *call)
     state->asked.done = on_renewed;
     state->asked.has_simple_token = token_is_revocable(call->base.token);
     state->reminder.done = on_reminded;
+    if (server_request_is_from_proxy(call->base.request))
+        state->holder.on_suspect = on_suspect;
     state->watchdog = loop_timer_new(call->gw->loop, "pending keep-alive", check_pending, state);
 }
 

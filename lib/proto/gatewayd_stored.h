@@ -142,8 +142,8 @@ enum proto_auth_claim_type {
     /* ticket.h */
     PROTO_AUTH_CLAIM_TICKET = 7,
     PROTO_AUTH_CLAIM_PASSIVE_TICKET = 8,
-    /* A token. The answer has the signature of its ticket in place of a stamp, and `valid_ms` says
-     * how often the ticket must be shown. */
+    /* A token. The answer has the signature of its ticket in place of a stamp. That is empty while
+     * auth is disabled. */
     PROTO_AUTH_CLAIM_NEW_TICKET = 9,
 };
 struct proto_auth_claim {

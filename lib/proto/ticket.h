@@ -7,11 +7,11 @@
 
 #include "lib/util/bytes.h"
 
-/* A POST with a token gets "INTERVAL_MS TICKET". One with the ticket too keeps that valid. */
+/* A POST with a token gets its ticket. */
 #define TICKET_PATH "/conclave/ticket"
 #define TICKET_FIELD "x-conclave-ticket"
 
-enum { TICKET_SIGNATURE_CHARS = 32 };
+enum { TICKET_SIGNATURE_CHARS = 56 };
 
 /* Empty if the text is too short for a ticket. */
 static inline struct bytes ticket_token(struct bytes ticket)

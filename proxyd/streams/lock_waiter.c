@@ -114,6 +114,7 @@ static void put_range_ahead(const struct lock_waiter *c, struct buf *range,
     bound.data[bound.len - 1]++;
     pb_put_bytes(range, PB_RANGE_REQUEST__RANGE_END, buf_bytes(&bound));
     pb_put_u64(range, PB_RANGE_REQUEST__LIMIT, 1);
+    pb_put_bool(range, PB_RANGE_REQUEST__KEYS_ONLY, true); /* A ticket permits no more. */
     pb_put_u64(range, PB_RANGE_REQUEST__SORT_ORDER, order);
     pb_put_u64(range, PB_RANGE_REQUEST__SORT_TARGET, KV_BY_CREATE);
     if (c->revision != 0)

@@ -116,7 +116,8 @@ static void on_closed(void *user, struct http_call *call, int error)
     buf_clear(&s->in);
     if (loop_now_ms(s->p->loop) - s->called_ms > SERVED_MS)
         s->served_ms = loop_now_ms(s->p->loop);
-    if (refusal_is_temporary(code, text) || (code != GRPC_OK && lacks_ticket(s)))
+    if (refusal_is_temporary(code, text) ||
+        (code != GRPC_OK && s->requests.len != 0 && lacks_ticket(s)))
         try_again(s, text);
     else
         local_call_end(s->client, code, text);

@@ -15,7 +15,6 @@
 
 enum {
     AGAIN_MS = 100,
-    INTERVAL_MS_MIN = 1000,
     NO_TICKET_MS = 60000, /* The members may have been upgraded by then. */
     BODY_BYTES_MAX = 32 << 10,
 };
@@ -24,24 +23,11 @@ struct ticket_holder {
     struct proxyd *p;
     struct caller *caller;
     char *ticket;
-    uint64_t interval_ms, pause_ms, tried;
+    uint64_t pause_ms, tried;
     struct loop_timer *timer;
     struct http_call *call;
     struct buf body;
 };
-
-static void take_ticket(struct ticket_holder *h)
-{
-    uint64_t interval_ms;
-    char *rest;
-
-    buf_append_u8(&h->body, 0);
-    interval_ms = strtoull((const char *)h->body.data, &rest, 10);
-    if (*rest != ' ' || !bytes_eq(ticket_token(bytes_str(rest + 1)), bytes_str(h->caller->token)))
-        return;
-    h->caller->ticket = h->ticket = xstrdup(rest + 1);
-    h->interval_ms = MAX(interval_ms, (uint64_t)INTERVAL_MS_MIN);
-}
 
 static void on_data(void *user, struct http_call *call, struct bytes data)
 {
@@ -60,12 +46,15 @@ static void on_closed(void *user, struct http_call *call, int error)
     if (error == -ECANCELED)
         return; /* the holder is freed */
     h->call = NULL;
-    if (error == 0 && status == 200 && h->ticket == NULL)
-        take_ticket(h);
+    if (error == 0 && status == 200 &&
+        bytes_eq(ticket_token(buf_bytes(&h->body)), bytes_str(h->caller->token)))
+        h->caller->ticket = h->ticket = xstrndup((const char *)h->body.data, h->body.len);
     buf_fini(&h->body);
+    if (h->ticket != NULL)
+        return;
     /* The pause grows, because etcd without TLS resets every stream that is not gRPC. */
-    h->pause_ms = MIN(is_temporary ? 2 * h->pause_ms + AGAIN_MS : 0, h->interval_ms);
-    loop_timer_start(h->timer, is_temporary ? h->pause_ms : h->interval_ms, 0);
+    h->pause_ms = MIN(is_temporary ? 2 * h->pause_ms + AGAIN_MS : 0, (uint64_t)NO_TICKET_MS);
+    loop_timer_start(h->timer, is_temporary ? h->pause_ms : NO_TICKET_MS, 0);
     if (!is_temporary)
         h->tried = 0;
 }
@@ -77,9 +66,7 @@ static void ask(void *user)
     struct endpoint *at = members_next(h->p->members, &h->tried);
     struct http_header headers[] = {
         {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(h->p->id)},
-        h->ticket != NULL
-            ? (struct http_header){BYTES_LIT(TICKET_FIELD), bytes_str(h->ticket)}
-            : (struct http_header){BYTES_LIT("authorization"), bytes_str(h->caller->token)},
+        {BYTES_LIT("authorization"), bytes_str(h->caller->token)},
     };
 
     if (at != NULL)
@@ -105,7 +92,6 @@ struct ticket_holder *ticket_holder_new(struct proxyd *p, struct caller *caller)
     h = xcalloc(1, sizeof(*h));
     h->p = p;
     h->caller = caller;
-    h->interval_ms = NO_TICKET_MS;
     h->timer = loop_timer_new(p->loop, "ticket", ask, h);
     ask(h);
     return h;

@@ -62,7 +62,7 @@ static void on_token_decided(void *user, const struct token_lookup *l, int outco
     if (outcome == OUT_OK && name.len == 0)
         stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, valid_ms);
     else if (outcome == OUT_OK && l->wants_ticket)
-        stored_auth_put_ticket(auth, l->token.digest, valid_ms);
+        outcome = stored_auth_put_ticket(auth, &l->token, name);
     else if (outcome == OUT_OK)
         outcome = stored_auth_vouch(
             auth,
@@ -87,6 +87,18 @@ static struct bytes token_of(const struct proto_auth_claim *claim)
     return is_ticket(claim) ? ticket_token(claim->value) : claim->value;
 }
 
+/* This needs neither the token's record nor the leader, so it works after a restart of all members. */
+static int read_simple_ticket(struct stored_auth *auth, const struct token_lookup *l,
+                              struct bytes ticket)
+{
+    struct auth_identity identity;
+    int outcome = stored_auth_check_ticket(auth, &l->token, ticket, &identity);
+
+    if (outcome != OUT_OK || auth_tokens_know_revoked(kv_auth_tokens(kv_of(auth)), &l->token))
+        return OUT_INVALID_AUTH_TOKEN;
+    return stored_auth_vouch(auth, &identity, token_service_note_use(auth->simple, l));
+}
+
 static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
                       const struct proto_auth_claim *claim)
 {
@@ -94,23 +106,22 @@ static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint6
         .gw = gw,
         .id = id,
         .is_use = claim->type == PROTO_AUTH_CLAIM_TOKEN || claim->type == PROTO_AUTH_CLAIM_TICKET,
-        .has_ticket = is_ticket(claim),
         .wants_ticket = claim->type == PROTO_AUTH_CLAIM_NEW_TICKET,
     };
     struct stored_auth_job *job;
 
-    if (auth->jwt != NULL)
-        sha256_of(token_of(claim), l.token.digest);
-    else if (!auth_token_id_of(token_of(claim), &l.token))
-        return OUT_INVALID_AUTH_TOKEN;
-    if (l.has_ticket && !stored_auth_has_signed(auth, l.token.digest, claim->value))
-        return OUT_INVALID_AUTH_TOKEN;
     if (auth->jwt == NULL) {
+        if (!auth_token_id_of(token_of(claim), &l.token))
+            return OUT_INVALID_AUTH_TOKEN;
+        if (is_ticket(claim))
+            return read_simple_ticket(auth, &l, claim->value);
         token_service_look_up(auth->simple, &l);
         return -EINPROGRESS;
     }
     job = stored_auth_job_new(auth, gw, id, JOB_JWT, token_of(claim));
-    job->has_ticket = l.has_ticket;
+    job->has_ticket = is_ticket(claim) && token_of(claim).len != 0;
+    if (job->has_ticket)
+        memcpy(job->signature, claim->value.data, sizeof(job->signature));
     job->wants_ticket = l.wants_ticket;
     return stored_auth_job_submit(auth, job);
 }

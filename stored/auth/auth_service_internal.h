@@ -9,6 +9,7 @@
 #include <openssl/rand.h>
 
 #include "lib/proto/outcome.h"
+#include "lib/proto/ticket.h"
 #include "lib/util/buf.h"
 #include "lib/util/containers/list.h"
 #include "stored/auth_store/auth_check.h"
@@ -49,6 +50,7 @@ struct stored_auth_job {
     uint64_t expires_s;            /* JOB_JWT */
     uint64_t password_id;          /* JOB_JWT */
     bool has_ticket, wants_ticket; /* JOB_JWT */
+    uint8_t signature[TICKET_SIGNATURE_CHARS]; /* of that ticket */
     uint64_t now_s, queued_ms;
     int outcome;
 };
@@ -81,13 +83,17 @@ struct stored_auth_job *stored_auth_job_new(struct stored_auth *auth, struct sto
 int stored_auth_job_submit(struct stored_auth *auth, struct stored_auth_job *job);
 
 /* auth_service_responses.c */
+struct auth_token_id;
 void stored_auth_put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms);
 int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *identity,
                       uint64_t valid_ms);
 int stored_auth_vouch_v2(struct stored_auth *auth, struct bytes user);
-/* `digest` stands for the token: that of a simple token's letters, or of a whole JWT. */
-void stored_auth_put_ticket(struct stored_auth *auth, const uint8_t *digest, uint64_t interval_ms);
-bool stored_auth_has_signed(struct stored_auth *auth, const uint8_t *digest, struct bytes ticket);
+/* For a JWT, `token` has the digest of its whole text and the index 0. */
+int stored_auth_put_ticket(struct stored_auth *auth, const struct auth_token_id *token,
+                           struct bytes name);
+/* `ret` borrows from the auth store. */
+int stored_auth_check_ticket(struct stored_auth *auth, const struct auth_token_id *token,
+                             struct bytes ticket, struct auth_identity *ret);
 void stored_auth_answer(struct stored_auth *auth, const struct stored_auth_job *job);
 
 #endif

@@ -4,8 +4,10 @@
  */
 #include "stored/auth/auth_service_internal.h"
 
+#include <inttypes.h>
 #include <openssl/crypto.h>
 #include <openssl/rand.h>
+#include <stdlib.h>
 
 #include "lib/auth/auth_jwt.h"
 #include "lib/proto/gatewayd_stored.h"
@@ -13,10 +15,12 @@
 #include "lib/proto/ticket.h"
 #include "lib/util/buf.h"
 #include "lib/util/clock.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/hash/sha256.h"
 #include "lib/util/macros.h"
 #include "stored/auth_store/auth_check.h"
 #include "stored/auth_store/auth_store.h"
+#include "stored/auth_store/auth_tokens.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/apply/kv_auth.h"
 #include "stored/kv/apply/kv_v2.h"
@@ -26,7 +30,9 @@
 #include "stored/v2/v2_auth.h"
 #include "stored/v2/v2_store.h"
 
-enum { TICKET_INTERVAL_MS_MAX = 3600 * 1000 };
+/* A ticket's signature has these numbers in hex, and then the MAC. A name can be too long for a
+ * header field, so its CRC stands for it. */
+enum { TICKET_REVISION_CHARS = 16, TICKET_NAME_CHARS = 8 };
 
 void stored_auth_put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms)
 {
@@ -47,38 +53,73 @@ int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *iden
     return outcome;
 }
 
-/* The key also signs stamps, none of which begins with a letter. */
-static void sign_ticket(const struct auth_store *a, const uint8_t *digest, struct buf *out)
+/* The key also signs stamps and snapshot tokens, none of which begins with a T. */
+static void sign_ticket(const struct auth_store *a, const struct auth_user *user, uint64_t revision,
+                        const struct auth_token_id *token, struct buf *out)
 {
-    uint8_t text[1 + SHA256_BYTES] = {'T'}, mac[SHA256_BYTES];
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    uint8_t mac[SHA256_BYTES];
 
-    memcpy(text + 1, digest, SHA256_BYTES);
-    sha256_hmac(bytes_of(a->key, sizeof(a->key)), bytes_of(text, sizeof(text)), mac);
-    for (size_t i = 0; i < TICKET_SIGNATURE_CHARS / 2; i++)
+    buf_appendf(out, "%0*" PRIx64 "%0*" PRIx32, TICKET_REVISION_CHARS, revision, TICKET_NAME_CHARS,
+                crc32c(0, user->name.data, user->name.len));
+    buf_appendf(&text, "T%" PRIu64 " %" PRIu64 " %zu ", revision, token->index, user->name.len);
+    buf_append_bytes(&text, buf_bytes(&user->name));
+    buf_append(&text, token->digest, sizeof(token->digest));
+    buf_append_bytes(&text, buf_bytes(&user->password));
+    sha256_hmac(bytes_of(a->key, sizeof(a->key)), buf_bytes(&text), mac);
+    for (size_t i = 0; out->len < TICKET_SIGNATURE_CHARS; i++)
         buf_appendf(out, "%02x", mac[i]);
 }
 
 /* Puts the answer to PROTO_AUTH_CLAIM_NEW_TICKET into the scratch buffer. */
-void stored_auth_put_ticket(struct stored_auth *auth, const uint8_t *digest, uint64_t interval_ms)
+int stored_auth_put_ticket(struct stored_auth *auth, const struct auth_token_id *token,
+                           struct bytes name)
 {
     CLEANUP(buf_fini) struct buf signature = BUF_INIT;
     const struct auth_store *a = kv_auth_store(kv_of(auth));
+    const struct auth_user *user = auth_store_user(a, name);
 
-    if (a->has_key)
-        sign_ticket(a, digest, &signature);
-    stored_auth_put_identity(auth->args.scratch, buf_bytes(&signature),
-                             MIN(interval_ms, (uint64_t)TICKET_INTERVAL_MS_MAX));
+    if (user == NULL || !a->has_key)
+        return OUT_INVALID_AUTH_TOKEN;
+    sign_ticket(a, user, a->revision, token, &signature);
+    stored_auth_put_identity(auth->args.scratch, buf_bytes(&signature), 0);
+    return OUT_OK;
 }
 
-bool stored_auth_has_signed(struct stored_auth *auth, const uint8_t *digest, struct bytes ticket)
+static uint64_t hex_at(struct bytes ticket, size_t at, size_t len)
 {
-    CLEANUP(buf_fini) struct buf signature = BUF_INIT;
+    char text[TICKET_REVISION_CHARS + 1] = "";
+
+    memcpy(text, ticket.data + at, len);
+    return strtoull(text, NULL, 16);
+}
+
+/* Like an open stream, a ticket outlasts the changes that leave its user's password alone. */
+int stored_auth_check_ticket(struct stored_auth *auth, const struct auth_token_id *token,
+                             struct bytes ticket, struct auth_identity *ret)
+{
     const struct auth_store *a = kv_auth_store(kv_of(auth));
+    uint64_t revision, name_crc;
 
     if (!a->has_key || ticket.len < TICKET_SIGNATURE_CHARS)
-        return false;
-    sign_ticket(a, digest, &signature);
-    return CRYPTO_memcmp(signature.data, ticket.data, signature.len) == 0;
+        return OUT_INVALID_AUTH_TOKEN;
+    revision = hex_at(ticket, 0, TICKET_REVISION_CHARS);
+    name_crc = hex_at(ticket, TICKET_REVISION_CHARS, TICKET_NAME_CHARS);
+    for (size_t i = 0; i < a->user_count; i++) {
+        CLEANUP(buf_fini) struct buf signature = BUF_INIT;
+        const struct auth_user *user = &a->users[i];
+
+        /* The revision ends a ticket if a client has supplied the same hash once more. */
+        if (crc32c(0, user->name.data, user->name.len) != name_crc ||
+            revision < user->password_revision)
+            continue;
+        sign_ticket(a, user, revision, token, &signature);
+        if (CRYPTO_memcmp(signature.data, ticket.data, signature.len) == 0) {
+            *ret = (struct auth_identity){.name = buf_bytes(&user->name), .revision = a->revision};
+            return OUT_OK;
+        }
+    }
+    return OUT_INVALID_AUTH_TOKEN;
 }
 
 /* Whether the JWT was issued for its user's current password (tokens.md). auth_check refuses a user
@@ -105,24 +146,24 @@ static int check_jwt_password(const struct auth_store *a, const struct stored_au
 /* A JWT from before a change of users or roles may not read keys, so it gets no ticket that would. */
 static int answer_new_ticket(struct stored_auth *auth, const struct stored_auth_job *job)
 {
-    uint8_t digest[SHA256_BYTES];
+    struct auth_token_id token = {0};
 
     if (job->revision != kv_auth_store(kv_of(auth))->revision)
         return OUT_INVALID_AUTH_TOKEN;
-    sha256_of(buf_bytes(&job->secret), digest);
-    stored_auth_put_ticket(auth, digest, TICKET_INTERVAL_MS_MAX);
-    return OUT_OK;
+    sha256_of(buf_bytes(&job->secret), token.digest);
+    return stored_auth_put_ticket(auth, &token, buf_bytes(&job->name));
 }
 
-/* Like an open stream, a ticket outlasts the changes that leave its user's password alone. */
 static int answer_ticket(struct stored_auth *auth, const struct stored_auth_job *job)
 {
-    const struct auth_store *a = kv_auth_store(kv_of(auth));
-    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = a->revision};
+    struct auth_identity identity;
+    struct auth_token_id token = {0};
+    int outcome;
 
-    if (auth_store_user(a, identity.name) == NULL)
-        return OUT_INVALID_AUTH_TOKEN;
-    return stored_auth_vouch(auth, &identity, IDENTITY_MS_MAX);
+    sha256_of(buf_bytes(&job->secret), token.digest);
+    outcome = stored_auth_check_ticket(auth, &token,
+                                       bytes_of(job->signature, sizeof(job->signature)), &identity);
+    return outcome == OUT_OK ? stored_auth_vouch(auth, &identity, IDENTITY_MS_MAX) : outcome;
 }
 
 static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)

@@ -78,22 +78,15 @@ static void propose_ends(struct token_service *s)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     struct auth_tokens *t = s->tokens;
-    size_t count = 0, traces = 0, tokens;
+    size_t count = 0;
 
-    LIST_FOREACH(it, &t->by_change)
-        traces += auth_token_is_trace(LIST_ENTRY(it, struct auth_token, node));
-    tokens = t->by_digest.count - traces;
     wire_put_u64(&body, t->complete_above);
     LIST_FOREACH(it, &t->by_change) {
         struct auth_token *token = LIST_ENTRY(it, struct auth_token, node);
-        bool is_trace = auth_token_is_trace(token);
-        bool is_surplus = is_trace ? traces > AUTH_TRACES_MAX : tokens > AUTH_TOKENS_MAX;
 
         token_count_uses(t, token, token->granted_ms, token->tried_ms);
-        if (!token_is_due(t, token, s->now_ms) && !is_surplus)
+        if (!token_is_due(t, token, s->now_ms) && t->by_digest.count - count <= AUTH_TOKENS_MAX)
             continue;
-        traces -= is_trace;
-        tokens -= !is_trace;
         buf_append(&body, token->id.digest, sizeof(token->id.digest));
         if (++count == ENDS_MAX)
             break;

@@ -10,7 +10,6 @@
 enum {
     PAGE_BYTES = 128 << 10, /* Heartbeats share the connection. */
     MARGIN_MS_MAX = 1000,
-    TRACE_TTLS = 12, /* A proxy shows its ticket once in each TTL, unless it is cut off. */
 };
 
 struct record {
@@ -26,9 +25,7 @@ uint64_t token_margin_ms(const struct auth_tokens *t)
 
 bool token_is_due(const struct auth_tokens *t, const struct auth_token *token, uint64_t at_ms)
 {
-    uint64_t ttl_ms = auth_token_is_trace(token) ? TRACE_TTLS * t->ttl_ms : t->ttl_ms;
-
-    return token->used_ms == 0 || at_ms >= token->used_ms + ttl_ms + token_margin_ms(t);
+    return token->used_ms == 0 || at_ms >= token->used_ms + t->ttl_ms + token_margin_ms(t);
 }
 
 void token_count_uses(const struct auth_tokens *t, struct auth_token *token, uint64_t granted_ms,

@@ -83,43 +83,24 @@ static bool refresh(struct token_service *s)
 /* ---- lookups ---- */
 
 /* A member that is behind the leader's last end of a token needs word that it was not this one. */
-static bool has_not_ended(const struct token_service *s, const struct auth_token *token)
+static bool is_surely_valid(const struct token_service *s, const struct auth_token *token)
 {
     uint64_t end_index = s->follower.is_alone ? 0 : s->follower.leader_end_index;
 
-    return MAX(s->applied_index, token->listed_index) >= end_index;
-}
-
-static bool is_surely_valid(const struct token_service *s, const struct auth_token *token)
-{
-    return s->now_ms < token->used_ms + s->tokens->ttl_ms && has_not_ended(s, token);
-}
-
-/* The age of a trace is left to the leader, because it only limits the size of the table. */
-static int decide_by_trace(struct token_service *s, struct auth_token *trace,
-                           struct bytes *ret_name)
-{
-    trace->granted_ms = s->now_ms;
-    auth_tokens_touch(s->tokens, trace);
-    if (!has_not_ended(s, trace))
-        return -EAGAIN;
-    *ret_name = auth_token_user(trace);
-    return OUT_OK;
+    return s->now_ms < token->used_ms + s->tokens->ttl_ms &&
+           MAX(s->applied_index, token->listed_index) >= end_index;
 }
 
 /* Returns an outcome, or -EAGAIN. Only an entry makes a token invalid, so a refusal is final. */
 static int decide(struct token_service *s, const struct token_lookup *l, struct bytes *ret_name)
 {
     struct auth_token *token = auth_tokens_find(s->tokens, &l->token);
-    struct auth_token *trace = l->has_ticket ? auth_tokens_find_trace(s->tokens, &l->token) : NULL;
     int unsure = s->follower.is_alone ? OUT_INVALID_AUTH_TOKEN : -EAGAIN;
     bool counts_uses = token_leader_is_ready(s) || s->follower.is_alone;
 
     *ret_name = BYTES_EMPTY;
     if (!auth_is_enabled(s))
         return OUT_OK;
-    if (trace != NULL)
-        return decide_by_trace(s, trace, ret_name);
     if (token == NULL)
         return l->token.index == 0 || l->token.index > s->tokens->complete_above
                    ? OUT_INVALID_AUTH_TOKEN
@@ -149,8 +130,7 @@ static bool try_to_end(struct token_service *s, const struct token_lookup *l)
 
     if (outcome == -EAGAIN)
         return false;
-    s->args.decided(s->args.user, l, outcome, name,
-                    l->wants_ticket ? s->tokens->ttl_ms : token_margin_ms(s->tokens));
+    s->args.decided(s->args.user, l, outcome, name, token_margin_ms(s->tokens));
     return true;
 }
 
@@ -182,6 +162,20 @@ void token_service_look_up(struct token_service *s, const struct token_lookup *l
     list_push_back(&s->waiters, &waiter->node);
     s->waiter_count++;
     token_follower_hurry(s);
+}
+
+uint64_t token_service_note_use(struct token_service *s, const struct token_lookup *l)
+{
+    struct bytes name;
+
+    if (!refresh(s))
+        return 0;
+    if (l->is_use && auth_tokens_find(s->tokens, &l->token) != NULL) {
+        stored_turn_request(s->args.turn);
+        if (decide(s, l, &name) == -EAGAIN)
+            token_follower_hurry(s);
+    }
+    return token_margin_ms(s->tokens);
 }
 
 void token_service_cancel(struct token_service *s, const struct stored_gateway *gw,

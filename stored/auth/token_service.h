@@ -24,7 +24,6 @@ struct token_lookup {
     uint64_t id; /* of gatewayd's request */
     struct auth_token_id token;
     bool is_use;
-    bool has_ticket;   /* so the token may have expired */
     bool wants_ticket; /* only for `decided` */
 };
 
@@ -47,6 +46,9 @@ void token_service_free(struct token_service *s); /* accepts NULL */
 
 /* Calls `decided`, at once or when this member is sure. The token's entry must have been applied. */
 void token_service_look_up(struct token_service *s, const struct token_lookup *l);
+/* For a request that a ticket admits, whose token may still be valid. Returns the time after which
+ * the next use must be reported. */
+uint64_t token_service_note_use(struct token_service *s, const struct token_lookup *l);
 /* Drops a lookup that waits. id NULL: all of that gatewayd. */
 void token_service_cancel(struct token_service *s, const struct stored_gateway *gw,
                           const uint64_t *id);

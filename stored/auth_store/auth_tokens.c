@@ -8,8 +8,6 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { TRACE_KEPT_BYTES = 24 }; /* of the token's digest */
-
 static uint64_t key_of(const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
 {
     uint64_t key;
@@ -41,6 +39,7 @@ void auth_tokens_fini(struct auth_tokens *t)
     while (!list_empty(&t->by_change))
         drop(t, oldest(t));
     hmap_fini(&t->by_digest);
+    buf_fini(&t->logouts);
 }
 
 bool auth_token_index(struct bytes text, uint64_t *ret_index)
@@ -86,30 +85,6 @@ struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct au
     struct auth_token *token = auth_tokens_find_digest(t, id->digest);
 
     return token != NULL && token->id.index == id->index ? token : NULL;
-}
-
-static struct auth_token *find_trace(const struct auth_tokens *t,
-                                     const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
-{
-    uint8_t of_trace[AUTH_TOKEN_DIGEST_BYTES] = {0};
-
-    memcpy(of_trace, digest, TRACE_KEPT_BYTES);
-    return auth_tokens_find_digest(t, of_trace);
-}
-
-struct auth_token *auth_tokens_find_trace(const struct auth_tokens *t,
-                                          const struct auth_token_id *id)
-{
-    struct auth_token *trace = find_trace(t, id->digest);
-
-    return trace != NULL && trace->id.index == id->index ? trace : NULL;
-}
-
-bool auth_token_is_trace(const struct auth_token *token)
-{
-    static const uint8_t zeros[AUTH_TOKEN_DIGEST_BYTES - TRACE_KEPT_BYTES];
-
-    return memcmp(token->id.digest + TRACE_KEPT_BYTES, zeros, sizeof(zeros)) == 0;
 }
 
 void auth_tokens_touch(struct auth_tokens *t, struct auth_token *token)
@@ -189,20 +164,27 @@ void auth_tokens_end(struct auth_tokens *t, uint64_t index,
     struct auth_token *token = auth_tokens_find_digest(t, digest);
 
     t->end_index = index;
-    if (token == NULL) /* It may have expired while its logout was under way. */
-        token = find_trace(t, digest);
     if (token != NULL)
         drop(t, token);
 }
 
-void auth_tokens_expire(struct auth_tokens *t, uint64_t index,
-                        const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
-{
-    struct auth_token *token = auth_tokens_find_digest(t, digest);
+/* ---- for tickets ---- */
 
-    t->end_index = index;
-    if (token != NULL && auth_token_is_trace(token))
-        drop(t, token);
-    else if (token != NULL)
-        memset(token->id.digest + TRACE_KEPT_BYTES, 0, AUTH_TOKEN_DIGEST_BYTES - TRACE_KEPT_BYTES);
+void auth_tokens_note_logout(struct auth_tokens *t, const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES])
+{
+    size_t at = t->next_logout * sizeof(uint64_t);
+
+    if (at == t->logouts.len)
+        buf_append(&t->logouts, digest, sizeof(uint64_t));
+    else
+        memcpy(t->logouts.data + at, digest, sizeof(uint64_t));
+    t->next_logout = (t->next_logout + 1) % AUTH_LOGOUTS_KEPT;
+}
+
+bool auth_tokens_know_revoked(const struct auth_tokens *t, const struct auth_token_id *id)
+{
+    for (size_t at = 0; at < t->logouts.len; at += sizeof(uint64_t))
+        if (memcmp(t->logouts.data + at, id->digest, sizeof(uint64_t)) == 0)
+            return true;
+    return id->index <= t->disabled_index;
 }

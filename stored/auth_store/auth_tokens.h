@@ -7,10 +7,6 @@
  * earlier, a `c` that makes etcd refuse it at once. The table, like the log, has the SHA-256 of the
  * letters only: who reads either cannot log in with it.
  *
- * An expired token leaves a trace, which tells its ticket (lib/proto/ticket.h) that it was not
- * revoked. That is the same record with the end of its digest zeroed. No token has such a digest, so
- * a trace admits nobody, even at a member of a release that takes it for a token.
- *
  * Times are of this process's clock, and 0 means never or unknown.
  */
 #ifndef CONCLAVE_STORED_AUTH_TOKENS_H
@@ -19,6 +15,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 #include "lib/util/containers/hmap.h"
 #include "lib/util/containers/list.h"
@@ -29,7 +26,7 @@ enum {
     /* Above it the leader ends the tokens that were unused for longest. At twice as many, each
      * member forgets them by itself. */
     AUTH_TOKENS_MAX = 100000,
-    AUTH_TRACES_MAX = AUTH_TOKENS_MAX / 2, /* in addition */
+    AUTH_LOGOUTS_KEPT = 100000,
 };
 
 struct auth_token_id {
@@ -63,6 +60,10 @@ struct auth_tokens {
     uint64_t complete_above; /* tokens up to this index may be missing */
     uint64_t end_index;      /* no later entry has ended a token */
     uint64_t logout_count;
+    /* For tickets, which must tell a revoked token from an expired one. Not sent to other members. */
+    struct buf logouts;      /* a ring with the first 8 bytes of each digest */
+    size_t next_logout;      /* the place in that ring */
+    uint64_t disabled_index; /* Auth was disabled after this entry. */
     struct auth_login_time as_leader, as_follower;
     uint64_t ttl_ms;
     bool is_started; /* by the owner, which has set complete_above and end_index */
@@ -78,9 +79,6 @@ bool auth_token_index(struct bytes text, uint64_t *ret_index);
 struct auth_token *auth_tokens_find(const struct auth_tokens *t, const struct auth_token_id *id);
 struct auth_token *auth_tokens_find_digest(const struct auth_tokens *t,
                                            const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
-struct auth_token *auth_tokens_find_trace(const struct auth_tokens *t,
-                                          const struct auth_token_id *id);
-bool auth_token_is_trace(const struct auth_token *token);
 /* Returns the token, which may have been there. One with the same digest and another index goes. */
 struct auth_token *auth_tokens_add(struct auth_tokens *t, const struct auth_token_id *id,
                                    struct bytes user);
@@ -93,12 +91,12 @@ void auth_tokens_log_in(struct auth_tokens *t, const struct auth_token_id *id, u
 void auth_tokens_end_user(struct auth_tokens *t, uint64_t index, struct bytes user);
 /* Ends every token up to `last`, also those that this member does not know. */
 void auth_tokens_end_up_to(struct auth_tokens *t, uint64_t index, uint64_t last);
-/* Revokes a token, and removes its trace. */
 void auth_tokens_end(struct auth_tokens *t, uint64_t index,
                      const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
-/* Turns a token into a trace. The digest of a trace removes that. */
-void auth_tokens_expire(struct auth_tokens *t, uint64_t index,
-                        const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
+
+void auth_tokens_note_logout(struct auth_tokens *t, const uint8_t digest[AUTH_TOKEN_DIGEST_BYTES]);
+/* Whether this member remembers that a logout or `auth disable` came after the login. */
+bool auth_tokens_know_revoked(const struct auth_tokens *t, const struct auth_token_id *id);
 
 static inline struct bytes auth_token_user(const struct auth_token *token)
 {

@@ -378,37 +378,6 @@ static struct auth_token *add(struct auth_tokens *t, const char *text, const cha
     return find(t, text);
 }
 
-Test(auth_store, only_an_expired_token_leaves_a_trace)
-{
-    struct auth_token_id expired, logged_out, late;
-    struct auth_token *trace;
-    struct auth_tokens t;
-
-    auth_tokens_init(&t, 1000);
-    t.as_leader = (struct auth_login_time){.not_before_ms = 5000};
-    expired = add(&t, "a.1", "alice")->id;
-    logged_out = add(&t, "b.2", "alice")->id;
-    late = add(&t, "c.3", "alice")->id;
-    auth_tokens_end(&t, 4, logged_out.digest);
-    auth_tokens_expire(&t, 5, logged_out.digest);
-    auth_tokens_expire(&t, 5, late.digest);
-    auth_tokens_end(&t, 6, late.digest);
-    for (uint64_t index = 7; index <= 8; index++) /* A leader may propose it twice. */
-        auth_tokens_expire(&t, index, expired.digest);
-    cr_expect_eq(t.by_digest.count, 1);
-    cr_expect_null(find(&t, "a.1"));
-    trace = auth_tokens_find_trace(&t, &expired);
-    cr_assert_not_null(trace);
-    cr_expect_not(token_is_due(&t, trace, 5000 + 12000));
-    cr_expect(token_is_due(&t, trace, 5000 + 13000));
-    token_count_uses(&t, trace, 15000, 0);
-    cr_expect_not(token_is_due(&t, trace, 15000 + 12000), "its ticket was shown");
-    expired = trace->id;
-    auth_tokens_expire(&t, 9, expired.digest);
-    cr_expect_eq(t.by_digest.count, 0);
-    auth_tokens_fini(&t);
-}
-
 Test(auth_store, a_token_lives_while_it_is_used)
 {
     struct auth_token *token;

@@ -107,10 +107,9 @@ static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint6
     for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES) {
         if (is_logout) {
             note_logout(kv, auth_tokens_find_digest(&kv->auth_tokens, digests.data + at), index);
-            auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
-        } else {
-            auth_tokens_expire(&kv->auth_tokens, index, digests.data + at);
+            auth_tokens_note_logout(&kv->auth_tokens, digests.data + at);
         }
+        auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
     }
     kv->auth_tokens.logout_count += is_logout;
 }
@@ -208,6 +207,7 @@ static int apply_change(struct kv *kv, const struct proto_payload *payload, bool
         return auth_store_enable(&kv->auth, ret_changed);
     case PROTO_KIND_AUTH_DISABLE:
         auth_tokens_end_up_to(&kv->auth_tokens, kv->applied_index + 1, kv->applied_index);
+        kv->auth_tokens.disabled_index = kv->applied_index;
         return auth_store_disable(&kv->auth, ret_changed);
     default:
         break;

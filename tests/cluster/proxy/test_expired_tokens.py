@@ -5,7 +5,7 @@ import pathlib
 
 import grpc
 
-from tests.lib import Cluster, expect, expect_in, options, until
+from tests.lib import Cluster, error_of, expect, expect_in, options, until
 from tests.lib.client import ROOT
 from tests.lib.wire.calls import Caller
 from tests.lib.wire.protobuf import fields_of, msg
@@ -61,12 +61,25 @@ def wait_expired(cluster, *tokens):
 
 def ticket_of(member, token):
     status, text = member.http("/conclave/ticket", "", 30, {"Authorization": token})
-    return text.split()[1] if status == 200 else status
+    return text if status == 200 else status
 
 
-@options(cases=["simple", "jwt"], not_on_etcd=NOT_ON_ETCD, timeout_s=600)
-def test_streams_survive_a_rolling_restart(kind):
-    with Cluster(3, flags(TTL_S)) as cluster, contextlib.ExitStack() as stack:
+def lose_power(cluster):
+    for member in cluster.members:
+        member.crash()
+    cluster.start()
+
+
+def wait_for_ticket(proxy, token):
+    """A proxy asks for the ticket at once, and nothing shows that it has it. This takes a TTL, and keeps the token valid."""
+    idle = log_in(proxy, ROOT)
+    until("another token expires", lambda: show(proxy, token) and show(proxy, idle, passive=True) is False, pause_s=0.2)
+
+
+@options(cases=["simple-rolling", "jwt-rolling", "simple-all", "simple-single"], not_on_etcd=NOT_ON_ETCD, timeout_s=600)
+def test_streams_survive_restarts(case):
+    kind, way = case.split("-")
+    with Cluster(1 if way == "single" else 3, flags(TTL_S)) as cluster, contextlib.ExitStack() as stack:
         start(cluster, kind)
         proxy, ann = cluster.add_proxy(), add_user(cluster, "ann")
         put(cluster, "first")
@@ -93,9 +106,12 @@ def test_streams_survive_a_rolling_restart(kind):
         add_user(cluster, "bob")
         expect("a renewal after a change of another user", renew(), 600)
 
-        for member in cluster.members:
-            member.stop()
-            member.start()
+        for member in cluster.members[:3 if way == "rolling" else 1]:
+            if way == "all":
+                lose_power(cluster)
+            else:
+                member.stop()
+                member.start()
             until(f"{member} knows the tokens", lambda member=member: show(member, token, passive=True) is False)
             put(cluster, member.name)
             expect("the event", next_value(events), member.name)
@@ -124,9 +140,7 @@ def test_watch_ends_with_a_revocation_that_the_proxy_has_missed(kind):
         wait_expired(cluster, *tokens.values())
         if kind == "simple":
             watches["logged out"] = watch(stack, proxy, leaver := log_in(proxy, users["allowed"]))
-            idle = log_in(proxy, ROOT)
-            until("the proxy has had a TTL to get its ticket",
-                  lambda: show(proxy, leaver) and show(proxy, idle, passive=True) is False, pause_s=0.2)
+            wait_for_ticket(proxy, leaver)
 
         proxy.freeze()
         if kind == "simple":
@@ -139,6 +153,36 @@ def test_watch_ends_with_a_revocation_that_the_proxy_has_missed(kind):
         as_root(cluster, "Auth/UserGrantRole", msg((1, "replaced"), (2, "replaced")))
         as_root(cluster, "Auth/UserChangePassword", msg((1, "changed"), (2, "new")))
         as_root(cluster, "Auth/UserRevokeRole", msg((1, "revoked"), (2, "revoked")))
+        put(cluster, "secret")
+        proxy.thaw()
+        expect("who gets the event", {name for name, stream in watches.items() if next_value(stream) is not None}, {"allowed"})
+
+
+@options(not_on_etcd=NOT_ON_ETCD, timeout_s=600)
+def test_revocations_outlast_the_table_of_tokens():
+    with Cluster(1, flags(TTL_S)) as cluster, contextlib.ExitStack() as stack:
+        start(cluster, "simple")
+        proxy, member = cluster.add_proxy(["--child-watchdog-timeout=10m"]), cluster.members[0]
+        users = {name: add_user(cluster, name) for name in ("replaced", "changed", "allowed")}
+        watches = {name: watch(stack, proxy, log_in(proxy, user)) for name, user in users.items()}
+        as_root(cluster, "Lease/LeaseGrant", msg((1, 600), (2, 1)))
+        client = stack.enter_context(proxy.client(user=users["allowed"]))
+        renewals = stack.enter_context(client.stream("Lease/LeaseKeepAlive", timeout=WAIT_S))
+        renewals.send(msg((1, 1)))
+        next(renewals)
+        leaver = watch(stack, proxy, client.token)
+        wait_for_ticket(proxy, client.token)
+        expect("the logout", log_out(member, client.token)[0], 200)
+        expect("the watch after its logout", next_value(leaver), None)
+        expect_in("invalid auth token", str(error_of(next, renewals)))
+
+        proxy.freeze()
+        member.kill_and_recover("gatewayd")
+        as_root(cluster, "Auth/UserDelete", msg((1, "replaced")))
+        as_root(cluster, "Auth/UserAdd", msg((1, "replaced"), (2, "pw")))
+        as_root(cluster, "Auth/UserGrantRole", msg((1, "replaced"), (2, "replaced")))
+        as_root(cluster, "Auth/UserChangePassword", msg((1, "changed"), (2, "new")))
+        lose_power(cluster)
         put(cluster, "secret")
         proxy.thaw()
         expect("who gets the event", {name for name, stream in watches.items() if next_value(stream) is not None}, {"allowed"})
@@ -159,10 +203,21 @@ def test_ticket_permits_nothing_else(kind):
             caller.metadata = [("token", shown_token), ("x-conclave-ticket", shown_ticket)]
             return caller.call("/etcdserverpb." + method, request)[0][0]
 
-        look, write = (msg((2, msg((field, msg((1, KEY)))))) for field in (1, 2))
+        oldest = msg((1, KEY), (3, 1), (6, 2))
+        look, read = (msg((2, msg((1, oldest + msg((8, keys_only)))))) for keys_only in (1, 0))
+        write, guess = msg((2, msg((2, msg((1, KEY)))))), msg((1, msg((2, 3), (3, KEY), (7, "value"))))
         expect("the look of a waiter", code_of("KV/Txn", look), grpc.StatusCode.OK)
         expect("the others", {
-            code_of("KV/Txn", write), code_of("KV/Put", msg((1, KEY))), code_of("KV/Range", msg((1, KEY))),
+            code_of("KV/Txn", read), code_of("KV/Txn", guess + look), code_of("KV/Txn", look + write),
+            code_of("KV/Put", msg((1, KEY))), code_of("KV/Range", msg((1, KEY))),
             code_of("Lease/LeaseGrant", msg((1, 60))), code_of("KV/Txn", look, other),
             code_of("KV/Txn", look, other, ticket.removesuffix(token) + other),
-            code_of("KV/Txn", look, token, "0" * 32 + token)}, {grpc.StatusCode.UNAUTHENTICATED})
+            code_of("KV/Txn", look, token, "f" + ticket[1:]),
+            code_of("KV/Txn", look, token, ticket[:24] + "0" * 32 + token)}, {grpc.StatusCode.UNAUTHENTICATED})
+
+        as_root(cluster, "Auth/AuthDisable", b"")
+        expect("a look without logins", code_of("KV/Txn", look), grpc.StatusCode.OK)
+        with member.client(user=None) as anybody:
+            anybody.call("Auth/AuthEnable", b"")
+        expect("a look once they are back", code_of("KV/Txn", look),  # Disabling them logs out the simple tokens.
+               grpc.StatusCode.UNAUTHENTICATED if kind == "simple" else grpc.StatusCode.OK)
