@@ -9,6 +9,7 @@ import re
 import runpy
 import signal
 import sys
+import types
 import urllib.parse
 import urllib.request
 
@@ -52,7 +53,7 @@ def test_leader_election():
 
         # A pause rarely falls between a leader's read and its write, so that write is made from here.
         os.environ.update(site.environment)
-        sys.path.insert(0, str(EXAMPLES))
+        sys.modules["connection"] = types.SimpleNamespace(**runpy.run_path(str(EXAMPLES / "connection.py")))
         recipe = runpy.run_path(str(program))
         etcd = recipe["connect"]()
 
