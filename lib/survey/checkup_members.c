@@ -269,7 +269,9 @@ const struct check checks_of_members[] = {
     /* Warns if anonymous clients can [use v2 keys](../security.md#the-v2-api) although v3
      * authentication is enabled. */
     {"v2-access", check_v2_access,
-     OF_METRICS = "Enable v2 auth and revoke the role guest, or set enable-v2: false."},
+     OF_METRICS =
+         "Enable v2 auth, and grant the role guest only what clients need. If none needs v2, "
+         "add the v2 role conclave-closed, which keeps the keys."},
     /* Fails while a member is being [repaired](../repair.md). It warns for
      * {checkup_members.c: RECENT_S s} after a repair. */
     {"repairs", check_repairs,
