@@ -8,6 +8,7 @@
 #include <string.h>
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -194,11 +195,31 @@ static int apply_role(struct kv *kv, enum proto_kind kind, const struct request 
     }
 }
 
+/* No password has that hash, but the admin socket can set another. A backup without users has yet to
+ * skip the auth revisions that JWTs of the lost history name (restore/member_build.c). */
+static int restore_logins(struct auth_store *a, struct bytes body, bool *ret_changed)
+{
+    const struct bytes root = BYTES_LIT("root");
+    struct proto_recovery m;
+
+    if (proto_recovery_decode(body, &m) != 0)
+        return OUT_MALFORMED;
+    if (a->user_count == 0)
+        a->revision += (1 + (uint64_t)m.unix_us % 65536) << 24;
+    (void)auth_store_role_add(a, root);
+    (void)auth_store_user_add(a,
+                              &(struct auth_user_args){.name = root, .password = BYTES_LIT("!")});
+    (void)auth_store_user_grant(a, root, root, ret_changed);
+    return auth_store_enable(a, ret_changed);
+}
+
 static int apply_change(struct kv *kv, const struct proto_payload *payload, bool *ret_changed)
 {
     struct request m;
     int outcome;
 
+    if (payload->kind == PROTO_KIND_RECOVERY)
+        return restore_logins(&kv->auth, payload->body, ret_changed);
     *ret_changed = true;
     switch (payload->kind) {
     case PROTO_KIND_AUTH_KEY:
