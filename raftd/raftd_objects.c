@@ -220,6 +220,7 @@ static void make_keyspace(struct raftd *r)
         .membership = r->membership,
         .contacts = r->contacts,
         .hashes = r->hashes,
+        .peers = r->peers,
     });
     r->snap_sender = snap_sender_new(&(struct snap_sender_args){
         .self = &r->self,

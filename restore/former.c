@@ -2,10 +2,13 @@
 #include "restore/former.h"
 
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "lib/datadir/member_files.h"
 #include "lib/datadir/names.h"
+#include "lib/datadir/uncompared.h"
 #include "lib/loop/loop.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/fs/tree.h"
@@ -50,7 +53,26 @@ static bool decode(struct bytes text, struct former *ret)
 
     ret->known.revision = wire_get_i64(&r);
     ret->known.session_ttl_s = wire_get_i64(&r);
-    return !r.bad && auth_store_decode(&ret->auth, wire_rest(&r)) == 0;
+    if (r.bad || auth_store_decode(&ret->auth, wire_rest(&r)) != 0)
+        return false;
+    ret->known.had_logins = ret->auth.enabled;
+    return true;
+}
+
+/* Data that was restored and has not served since has yet to get its entry. */
+static void add_pending(const char *data_dir, struct proto_recovery *known)
+{
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, data_dir);
+    CLEANUP(freep) char *mark = finding_read(member, DATA_UNCOMPARED);
+    long long revision, ttl_s;
+    int had_logins;
+
+    if (mark == NULL ||
+        sscanf(mark, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s, &had_logins) != 3)
+        return;
+    known->revision = MAX(known->revision, (int64_t)revision);
+    known->session_ttl_s = MAX(known->session_ttl_s, (int64_t)ttl_s);
+    known->had_logins = known->had_logins || had_logins;
 }
 
 bool former_read(const char *data_dir, const char *wal_dir, const char *scratch, struct former *ret)
@@ -60,6 +82,7 @@ bool former_read(const char *data_dir, const char *wal_dir, const char *scratch,
     char block[4096];
     int ends[2];
     pid_t child;
+    bool is_read;
 
     *ret = (struct former){0};
     auth_store_init(&ret->auth);
@@ -77,7 +100,9 @@ bool former_read(const char *data_dir, const char *wal_dir, const char *scratch,
     if (child > 0)
         waitpid(child, NULL, 0);
     tree_remove(scratch);
-    return decode(buf_bytes(&text), ret);
+    is_read = decode(buf_bytes(&text), ret);
+    add_pending(data_dir, &ret->known);
+    return is_read;
 }
 
 void former_fini(struct former *f)

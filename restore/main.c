@@ -27,7 +27,7 @@ enum option_code {
     OPTION_RECOVER,
     OPTION_FORMER_DIR,
     OPTION_FORMER_WAL_DIR,
-    OPTION_ENABLE_AUTH,
+    OPTION_HAD_LOGINS,
     OPTION_ALLOW_OLDER_USERS,
     OPTION_MEMBER_DIR,
     OPTION_MEMBER_WAL_DIR,
@@ -61,7 +61,7 @@ static const struct option options[] = {
     {"recover-above", required_argument, NULL, OPTION_RECOVER},
     {"former-dir", required_argument, NULL, OPTION_FORMER_DIR},
     {"former-wal-dir", required_argument, NULL, OPTION_FORMER_WAL_DIR},
-    {"enable-auth", optional_argument, NULL, OPTION_ENABLE_AUTH},
+    {"had-logins", optional_argument, NULL, OPTION_HAD_LOGINS},
     {"allow-older-users", optional_argument, NULL, OPTION_ALLOW_OLDER_USERS},
     {"member-dir", required_argument, NULL, OPTION_MEMBER_DIR},
     {"member-wal-dir", required_argument, NULL, OPTION_MEMBER_WAL_DIR},
@@ -138,8 +138,8 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
     case OPTION_FORMER_WAL_DIR:
         a->former_wal_dir = value;
         return true;
-    case OPTION_ENABLE_AUTH:
-        return read_bool(value, &a->enables_auth);
+    case OPTION_HAD_LOGINS:
+        return read_bool(value, &a->had_logins);
     case OPTION_ALLOW_OLDER_USERS:
         return read_bool(value, &a->allows_older_users);
     case OPTION_MEMBER_DIR:

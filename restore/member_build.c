@@ -89,7 +89,6 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .members = a->members,
                                   .bump_revision = a->bump_revision,
                                   .bump_auth_revision = auth_revisions_to_skip(a),
-                                  .enables_auth = a->enables_auth,
                                   .without_v3 = a->without_v3,
                                   .expects_offsite = a->expects_offsite,
                                   .accepts_inconsistency = a->accepts_inconsistency,
@@ -281,7 +280,7 @@ static char *format_mark(const struct member_build_args *a)
     if (a->recovery == NULL)
         return xstrdup(a->is_restore ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION);
     return xasprintf(UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, (long long)a->recovery->revision,
-                     (long long)a->recovery->session_ttl_s);
+                     (long long)a->recovery->session_ttl_s, a->recovery->had_logins);
 }
 
 static int complete(struct build *b, const char *member_dir)

@@ -29,7 +29,7 @@ struct member_build_args {
     bool has_peers;       /* with is_restore: other members are restored too */
     bool are_peers_empty; /* They get a copy of this keyspace, so there is nothing to compare. */
     uint64_t bump_revision;
-    bool without_v3, expects_offsite, enables_auth;
+    bool without_v3, expects_offsite;
     /* With is_restore: NULL, or what the cluster's first entry says. try_state may still complete it. */
     const struct proto_recovery *recovery;
     bool accepts_inconsistency; /* as in kv_import_args */

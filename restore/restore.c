@@ -222,6 +222,7 @@ static int compare_with_former(void *user, struct kv *kv)
 
     known->revision = MAX(known->revision, r->built.imported.revision);
     known->revision = MAX(known->revision, (int64_t)r->args->known_revision);
+    known->had_logins = (known->had_logins || r->args->had_logins) && !kv_auth_store(kv)->enabled;
     if (revoked == NULL || r->args->allows_older_users)
         return 0;
     *r->error =
@@ -248,7 +249,6 @@ static int build(struct restore *r)
                                     .are_peers_empty = r->args->member_ids != NULL,
                                     .bump_revision = r->args->bump_revision,
                                     .recovery = r->args->recovers ? &r->former.known : NULL,
-                                    .enables_auth = r->args->enables_auth || r->former.auth.enabled,
                                     .try_state = compare_with_former,
                                     .user = r,
                                     .without_v3 = r->args->without_v3,
@@ -290,7 +290,7 @@ static char *describe(const struct restore *r)
         "\nWarning: the history is incomplete, so keys may be missing or outdated";
     const char *forced =
         r->cluster.count > 1
-            ? "\nLogins stay on, although the backup has them off. Restore the other members with --enable-auth"
+            ? "\nLogins stay on, although the backup has them off. Start this member before the others"
             : "\nLogins stay on, although the backup has them off";
     const struct kv_import_result *i = &r->built.imported;
     CLEANUP(freep) char *v2 =
@@ -303,7 +303,8 @@ static char *describe(const struct restore *r)
                      r->args->data_dir, r->member_id, r->cluster_id, i->revision, i->key_count,
                      i->version_count, i->lease_count, i->alarm_count, i->user_count, i->role_count,
                      v2, i->v2_is_older ? older : "", i->locked_out ? locked_out : "",
-                     i->inconsistent_count > 0 ? incomplete : "", i->is_auth_forced ? forced : "");
+                     i->inconsistent_count > 0 ? incomplete : "",
+                     r->former.known.had_logins ? forced : "");
 }
 
 static void trim_slashes(char *path)

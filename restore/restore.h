@@ -22,7 +22,7 @@ struct restore_args {
     bool recovers;
     const char *former_dir, *former_wal_dir; /* of the data that it replaces; NULL or "": none */
     uint64_t known_revision;                 /* from elsewhere, or 0 */
-    bool enables_auth;                       /* even if the former data has it off */
+    bool had_logins;                         /* even if the former data has them off */
     bool allows_older_users;
 };
 

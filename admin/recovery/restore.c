@@ -24,6 +24,7 @@
 #include "lib/cli/moment.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
+#include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
@@ -37,24 +38,25 @@ static int64_t parse_revision(const char *text)
 }
 
 /* The check restores the file in memory, so a bad one is found while the member still serves. */
-static int verify(struct restore_source *source, int64_t *ret_revision)
+static int verify(struct restore_source *source)
 {
     const char *argv[] = {
         admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->path, NULL};
     const char *env[] = {NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    int64_t revision = -1;
     int status;
 
     admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
     status = admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err});
-    if (status != 0 || (*ret_revision = parse_revision((const char *)out.data)) < 0) {
+    if (status != 0 || (revision = parse_revision((const char *)out.data)) < 0) {
         CLEANUP(freep) char *why =
             restore_data_rename(admin_ctl_reason(status, &err), source->path, source->name);
 
         return admin_fail("%s cannot be restored: %s", source->name, why);
     }
     if (source->point == NULL)
-        source->point = xasprintf("revision %" PRId64, *ret_revision);
+        source->point = xasprintf("revision %" PRId64, revision);
     return 0;
 }
 
@@ -161,6 +163,21 @@ static int restore(struct managed *m, const struct restore_source *source, int64
     return managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 ? -1 : managed_wait_alone(m, false);
 }
 
+/* Only the member knows where its revision has jumped to. */
+static int add_revision(const struct managed *m, json_t *result)
+{
+    json_auto_t *request = json_object(), *response = NULL;
+    struct trust_error e;
+
+    if (trust_call_member(admin_socket(&m->settings), "/v3/maintenance/status", request,
+                          (long)m->timeout_ms, &response, &e) != 0)
+        return admin_fail("the restored member does not tell its revision: %s", e.text);
+    return json_object_set_new(
+        result, "revision",
+        json_integer(
+            strtoll(field_text(json_object_get(response, "header"), "revision"), NULL, 10)));
+}
+
 static char *advise_without_settings(const struct restore_source *source, const char *cluster_id)
 {
     if (!source->expects_offsite)
@@ -205,7 +222,6 @@ static int run(const struct ctl_args *args)
         .credentials_file = ctl_args_string(args, "credentials-file")};
     CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
     int64_t bump = ctl_args_int(args, "bump-revision");
-    int64_t revision = 0;
     json_auto_t *result = NULL;
     bool yes = ctl_args_bool(args, "yes");
 
@@ -225,20 +241,19 @@ static int run(const struct ctl_args *args)
         !ctl_args_bool(args, "new-ca") &&
         !(m.is_enrolled && trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE));
     if (restore_source_open(&source) < 0 || restore_source_check(&source) < 0 ||
-        choose_ca(&m, &source, args) < 0 || verify(&source, &revision) < 0 ||
+        choose_ca(&m, &source, args) < 0 || verify(&source) < 0 ||
         check_others_stopped(&m, source.authority, args) < 0 || confirm(&m, &source, yes) < 0 ||
         (!yes && check_others_stopped(&m, source.authority, args) < 0))
         return -1;
-    result = json_pack("{sI sb sb so*}", "revision", (json_int_t)(revision + bump), "ca_restored",
-                       source.authority != NULL, "ca_unrelated", source.has_other_ca, "fetched",
-                       verbatim_encode(source.fetched.verbatim));
+    result = json_pack("{sb sb so*}", "ca_restored", source.authority != NULL, "ca_unrelated",
+                       source.has_other_ca, "fetched", verbatim_encode(source.fetched.verbatim));
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL && !m.is_enrolled
              ? restore_ca_install(&m, source.authority, source.fetched.cluster_id)
              : init_create_ca(&m, args)) < 0 ||
         restore(&m, &source, bump, expelled) < 0 || revocations_apply(&m, expelled, result) < 0 ||
-        managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
-        managed_back_up(&m) < 0)
+        add_revision(&m, result) < 0 || managed_serve(&m, false) < 0 ||
+        admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
         return -1;
     advice = advise(&m, &source);
     summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);

@@ -191,7 +191,7 @@ static int build_member(const struct restore_data *r, const struct restore_membe
         xasprintf("--recover-above=%" PRId64, s->fetched.top_revision),
         xasprintf("--former-dir=%s", r->data_dir),
         xasprintf("--former-wal-dir=%s", r->wal_dir),
-        xasprintf("--enable-auth=%d", s->enables_auth || s->fetched.has_auth),
+        xasprintf("--had-logins=%d", s->fetched.has_auth),
         xasprintf("--allow-older-users=%d", s->allows_older_users),
         xstrdup(r->backup),
         NULL,

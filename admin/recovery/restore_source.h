@@ -10,7 +10,7 @@
 struct restore_source {
     const char *name, *moment, *timeline, *identity, *credentials_file;
     const char *trust_dir; /* with the settings whose credentials may serve */
-    bool wants_authority, guesses_leases, allows_older_users, enables_auth;
+    bool wants_authority, guesses_leases, allows_older_users;
 
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */

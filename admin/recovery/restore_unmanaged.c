@@ -34,7 +34,6 @@ static const char usage[] =
     "  --timeline=N        the timeline to restore, if the location has several\n"
     "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
     "  --allow-older-users  restore even if users, passwords or roles were changed after the backup\n"
-    "  --enable-auth       start with logins even if the backup has them off; the same on every host\n"
     "  --identity=PATH     the private key of an encrypted backup; may be repeated\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by at least N; the same on every host\n"
@@ -83,8 +82,6 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
             r->source.guesses_leases = true;
         else if (strcmp(argv[i], "--allow-older-users") == 0)
             r->source.allows_older_users = true;
-        else if (strcmp(argv[i], "--enable-auth") == 0)
-            r->source.enables_auth = true;
         else
             argv[count++] = argv[i];
     }

@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 #include "archive/format/findings.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -180,6 +181,16 @@ static bool is_left_behind(const struct timeline *earlier, const struct timeline
     return false;
 }
 
+/* A restore or rescue raises the revision, which hides how much of the earlier one it has kept. */
+static bool has_jumped(const struct timeline *earlier, const struct timeline *chosen)
+{
+    for (const struct timeline *t = earlier + 1; t <= chosen; t++)
+        if (timeline_newest_backup(t) != NULL &&
+            extent_of(t).first - extent_of(earlier).last >= PROTO_RECOVERY_JUMP_MIN)
+            return true;
+    return false;
+}
+
 /* Whether the one that was removed may have been the original. The latest timeline is trusted if
  * its competitor began later, or if the operator has chosen against that competitor by pruning it. */
 static bool has_removed_competitor(const struct catalog *c, const struct timeline *t)
@@ -265,6 +276,9 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
                 "Warning: the earlier timeline %s does not show whether its cluster still runs. Check that "
                 "timeline %s is its successor, and not a copy for a test.\n",
                 t->id.text, chosen->id.text);
+        if (timeline_newest_backup(t) != NULL && !is_left_behind(t, chosen) &&
+            has_jumped(t, chosen))
+            lineage_put_choice(&choices, t);
     }
     for (const struct timeline *t = chosen + 1; t < r->catalog.timelines + r->catalog.count; t++)
         if (to->revision != 0 && to->revision <= extent_of(t).last && lineage_counts(r, t, name))

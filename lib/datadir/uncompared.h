@@ -11,8 +11,8 @@
 #define UNCOMPARED_MIGRATION "migration\n"
 /* Likewise, but equal chain hashes suffice, because they begin with the hash of the restored file. */
 #define UNCOMPARED_RESTORE "restore\n"
-/* May follow that, with the revision and the TTL for an entry (lib/proto/recovery.h) that comes first. */
-#define UNCOMPARED_RECOVERY "recovery %lld %lld\n"
+/* May follow that, with the first three fields of an entry (lib/proto/recovery.h) that comes first. */
+#define UNCOMPARED_RECOVERY "recovery %lld %lld %d\n"
 /* Likewise asks for a comparison, of a keyspace that was received from another member. */
 #define DATA_COPIED "copied"
 /* Exists while a comparison has left the keyspace in dispute (raftd/keyspace/differences.h). */

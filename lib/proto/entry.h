@@ -51,6 +51,7 @@ enum proto_kind {
     PROTO_KIND_ROLE_REVOKE_PERMISSION = 42,
     PROTO_KIND_DOWNGRADE = 50, /* body: text "3.6.0", the target; empty: none, or none any more */
     PROTO_KIND_CONTENTS = 51,  /* no body, no change: every stored tells its raftd CONTENTS */
+    PROTO_KIND_RECOVERY = 52,  /* body: proto_recovery (recovery.h) */
 
     /* API 2: bodies are in lib/proto/v2.h */
     /* Every member knows the kinds below, they may be used. Body: empty, or after a migration

@@ -11,13 +11,15 @@
 #include "lib/util/clock.h"
 #include "lib/wire/wire.h"
 
-#define PROTO_KIND_RECOVERY ((enum proto_kind)52)
+/* The revision rises by at least this much. */
+enum { PROTO_RECOVERY_JUMP_MIN = 1000000 };
 
 /* What is known of the history that is given up. */
 struct proto_recovery {
     int64_t revision; /* The highest one. 0: only the keyspace knows, and the entry always acts. */
     int64_t session_ttl_s; /* The longest TTL of a session with keys, or 0. */
-    int64_t unix_us;       /* when the entry was made */
+    bool had_logins;
+    int64_t unix_us; /* when the entry was made */
 };
 
 /* Takes the time from the clock. */
@@ -25,6 +27,7 @@ static inline void proto_recovery_encode(struct buf *b, const struct proto_recov
 {
     wire_put_i64(b, m->revision);
     wire_put_i64(b, m->session_ttl_s);
+    wire_put_u8(b, m->had_logins);
     wire_put_i64(b, clock_unix_ns() / 1000);
 }
 
@@ -41,6 +44,7 @@ static inline int proto_recovery_decode(struct bytes body, struct proto_recovery
 
     ret->revision = wire_get_i64(&r);
     ret->session_ttl_s = wire_get_i64(&r);
+    ret->had_logins = wire_get_u8(&r) != 0;
     ret->unix_us = wire_get_i64(&r);
     return wire_reader_done(&r) != 0 ? -EBADMSG : 0;
 }

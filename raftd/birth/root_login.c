@@ -9,6 +9,7 @@
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/wire/pb.h"
 #include "raftd/core/raft.h"
@@ -49,10 +50,16 @@ static void hash_password(const struct raftd_self *self, struct buf *hash)
                      path, AUTH_PASSWORD_BYTES_MAX);
 }
 
-static void encode(const struct request *r, struct bytes hash, struct buf *out)
+static void encode(const struct request *r, struct bytes hash, bool is_restored, struct buf *out)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
 
+    /* A snapshot may have v2 keys, which this entry closes too. The revision has jumped already. */
+    if (r->kind == PROTO_KIND_AUTH_ENABLE && is_restored) {
+        proto_recovery_encode_entry(out,
+                                    &(struct proto_recovery){.revision = 1, .had_logins = true});
+        return;
+    }
     if (r->user != 0)
         pb_put_bytes(&body, r->user, BYTES_LIT("root"));
     if (r->role != 0)
@@ -79,7 +86,7 @@ void root_login_append(const struct raftd_self *self, struct wal *wal)
     hash_password(self, &hash);
     hs.commit = wal_info(wal)->last_index;
     for (size_t i = 0; i < ARRAY_LEN(requests); i++) {
-        encode(&requests[i], buf_bytes(&hash), &data[i]);
+        encode(&requests[i], buf_bytes(&hash), *self->conf->bootstrap_snapshot != '\0', &data[i]);
         entries[i] = (struct wal_entry){.index = ++hs.commit,
                                         .term = hs.term,
                                         .type = RAFT_ENTRY_NORMAL,

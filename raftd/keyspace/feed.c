@@ -25,6 +25,8 @@
 #include "raftd/members/contacts.h"
 #include "raftd/members/membership.h"
 #include "raftd/members/table.h"
+#include "raftd/peer/peer_msg.h"
+#include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
 enum {
@@ -46,7 +48,7 @@ struct feed {
     /* The result of feed_auth_index, and how far it has searched. */
     uint64_t auth_index, searched_index;
     struct {
-        uint64_t index;                         /* of the last AUTH_ENABLE in the log */
+        uint64_t index;                         /* of the last one that enables logins */
         uint64_t searched_index, searched_term; /* the log's last entry at the last search */
     } enable;
     struct list conf_pending;
@@ -97,8 +99,19 @@ static void note_conf(struct feed *f, const struct raft_entry *e, struct bytes b
     list_push_back(&f->conf_pending, &p->node);
 }
 
+static bool enables_auth(const struct proto_payload *p)
+{
+    struct proto_recovery m;
+
+    if (p->kind == PROTO_KIND_RECOVERY)
+        return proto_recovery_decode(p->body, &m) == 0 && m.had_logins;
+    return p->kind == PROTO_KIND_AUTH_ENABLE;
+}
+
 static bool changes_auth(const struct proto_payload *p)
 {
+    if (enables_auth(p))
+        return true;
     if (p->kind == PROTO_KIND_AUTH_TOKEN) /* A login and an expiry revoke nothing. */
         return p->body.len != SHA256_BYTES && p->origin_generation != 0;
     return p->kind >= PROTO_KIND_AUTH_KEY && p->kind <= PROTO_KIND_ROLE_REVOKE_PERMISSION;
@@ -117,6 +130,9 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
         note_conf(f, e, ret->body);
     if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
         f->cluster_version_seen = true;
+    /* With a snapshot in place of the entry, an earlier release would grant leases during the pause. */
+    if (ret->kind == PROTO_KIND_RECOVERY)
+        peers_require(f->args.peers, PEER_HEADER_KNOWS_RECOVERY);
     if (ret->kind == PROTO_KIND_RECOVERY && ret->origin_member == f->args.self->member_id &&
         f->recovery_index == 0)
         f->recovery_index = e->index;
@@ -320,8 +336,8 @@ bool feed_enables_auth(struct feed *f)
         const struct raft_entry *e = raft_log_entry(raft, i);
         struct proto_payload payload;
 
-        if (e == NULL || (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
-                          payload.kind == PROTO_KIND_AUTH_ENABLE)) {
+        if (e == NULL ||
+            (proto_payload_decode(raft_entry_bytes(e), &payload) == 0 && enables_auth(&payload))) {
             f->enable.index = MAX(f->enable.index, i);
             break;
         }

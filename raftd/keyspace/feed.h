@@ -14,6 +14,7 @@ struct consensus;
 struct contacts;
 struct feed;
 struct hashes;
+struct peers;
 struct proto_applied;
 struct proto_hello;
 struct proto_payload;
@@ -38,6 +39,7 @@ struct feed_args {
     struct membership *membership;
     struct contacts *contacts;
     struct hashes *hashes;
+    struct peers *peers;
 };
 
 struct feed *feed_new(const struct feed_args *args);

@@ -38,7 +38,8 @@ struct peer_hashes {
 struct hashes {
     struct hashes_args args;
     uint64_t applied_index, chain_hash; /* as stored last reported them */
-    struct proto_contents contents;     /* likewise */
+    bool is_withheld;
+    struct proto_contents contents; /* likewise */
     struct proto_fingerprint fingerprint;
     bool fingerprint_is_final;
     uint64_t reference; /* as of the last fingerprints that could be judged */
@@ -278,7 +279,7 @@ static void tell_hashes(struct hashes *h)
                           .chain_hash = h->chain_hash,
                           .contents_index = h->contents.index};
 
-    if (h->applied_index == 0)
+    if (h->applied_index == 0 || h->is_withheld)
         return;
     for (size_t i = 0; i < h->args.members->count; i++) {
         struct buf *b;
@@ -302,6 +303,11 @@ static void tell_hashes(struct hashes *h)
         peer_hash_encode(b, &m);
         peers_end(h->args.peers);
     }
+}
+
+void hashes_withhold(struct hashes *h, bool is_withheld)
+{
+    h->is_withheld = is_withheld;
 }
 
 void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash)

@@ -30,6 +30,8 @@ struct hashes_args {
 struct hashes *hashes_new(const struct hashes_args *args);
 void hashes_free(struct hashes *h);
 
+/* While this is set, the others are told no hashes, so this member counts for none of their majorities. */
+void hashes_withhold(struct hashes *h, bool is_withheld);
 /* Takes stored's chain hash as of an applied index. */
 void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash);
 /* Takes stored's contents hash, and tells the other members at once. */

@@ -75,6 +75,7 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_LOGS 0x80000000u
 #define PEER_HEADER_KNOWS_V2 0x40000000u              /* it can execute entries of API 2 */
 #define PEER_HEADER_KNOWS_RESERVED_LEASES 0x00040000u /* and PROTO_KIND_LEASE_GRANT_RESERVED */
+#define PEER_HEADER_KNOWS_RECOVERY 0x00002000u        /* and PROTO_KIND_RECOVERY */
 #define PEER_HEADER_KNOWS_TERMS 0x20000000u           /* it takes PEER_PROPOSE_IN_TERM */
 #define PEER_HEADER_KNOWS_REPAIR 0x10000000u
 #define PEER_HEADER_INTRODUCES 0x08000000u /* a peer_introduction follows the header */

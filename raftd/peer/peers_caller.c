@@ -116,14 +116,14 @@ static int answer(struct caller *c)
         ops->introduce != NULL && ops->introduce(c->peers->user, c->header.from, &introduction);
 
     h.to = c->header.from;
-    h.lane = c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 |
-             PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
-             PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES |
-             PEER_HEADER_TAKES_OFFERS | PEER_HEADER_KNOWS_RENEWALS |
-             PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
-             (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
-             (introduces ? PEER_HEADER_INTRODUCES : 0) |
-             (introduces && introduction.has_replaced_caller ? PEER_HEADER_HAS_REPLACED : 0);
+    h.lane =
+        c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 | PEER_HEADER_KNOWS_TERMS |
+        PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER | PEER_HEADER_KNOWS_REPORTS |
+        PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES | PEER_HEADER_TAKES_OFFERS |
+        PEER_HEADER_KNOWS_RENEWALS | PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
+        PEER_HEADER_KNOWS_RECOVERY | (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
+        (introduces ? PEER_HEADER_INTRODUCES : 0) |
+        (introduces && introduction.has_replaced_caller ? PEER_HEADER_HAS_REPLACED : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     if (introduces)

@@ -558,6 +558,9 @@ static const char *needs_upgrade(const struct lane *l)
     if (l->peers->required_abilities & ~l->peer->abilities & PEER_HEADER_KNOWS_V2)
         return "its release does not support the v2 API (/v2/keys), which this cluster uses: "
                "upgrade that member";
+    if (l->peers->required_abilities & ~l->peer->abilities & PEER_HEADER_KNOWS_RECOVERY)
+        return "its release does not support the restore or rescue with which this cluster began: "
+               "upgrade that member";
     return "its release does not support the ID of a lease in this cluster: upgrade that member";
 }
 

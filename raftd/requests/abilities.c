@@ -21,6 +21,8 @@ uint32_t abilities_needed(struct bytes payload)
         return PEER_HEADER_KNOWS_V2;
     case PROTO_KIND_LEASE_GRANT_RESERVED:
         return PEER_HEADER_KNOWS_RESERVED_LEASES;
+    case PROTO_KIND_RECOVERY:
+        return PEER_HEADER_KNOWS_RECOVERY;
     default:
         return 0;
     }

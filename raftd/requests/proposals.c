@@ -177,9 +177,10 @@ static bool is_internal(enum proto_kind kind)
     case PROTO_KIND_V2_BEGIN:
     case PROTO_KIND_NOTHING:
     case PROTO_KIND_V2_EXPIRE:
+    case PROTO_KIND_RECOVERY:
         return true;
     default:
-        return kind == PROTO_KIND_RECOVERY;
+        return false;
     }
 }
 

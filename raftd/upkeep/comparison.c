@@ -40,6 +40,7 @@ struct comparison {
         is_original; /* The keyspace at the start had served, and was neither confirmed nor a copy. */
     bool is_restored;               /* The awaited comparison is that of the chain hashes. */
     struct proto_recovery recovery; /* is proposed before that, unless its revision is 0 */
+    uint64_t recovered_ms;          /* when that was applied */
     uint64_t void_index;            /* Hashes up to this entry may be older than a divergence. */
     uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
     uint64_t reported_index; /* of the last comparison without a majority */
@@ -71,6 +72,7 @@ struct comparison *comparison_new(const struct comparison_args *args)
     CLEANUP(freep) char *text = finding_read(args->member_dir, DATA_UNCOMPARED);
     CLEANUP(freep) char *copied = finding_read(args->member_dir, DATA_COPIED);
     long long revision, ttl_s;
+    int had_logins;
 
     c->args = *args;
     c->path = xasprintf("%s/" DATA_UNCOMPARED, args->member_dir);
@@ -80,8 +82,10 @@ struct comparison *comparison_new(const struct comparison_args *args)
     c->is_due = text != NULL || copied != NULL;
     c->is_restored = text != NULL && starts_with(text, UNCOMPARED_RESTORE);
     if (c->is_restored &&
-        sscanf(text, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s) == 2)
-        c->recovery = (struct proto_recovery){.revision = revision, .session_ttl_s = ttl_s};
+        sscanf(text, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s, &had_logins) == 3)
+        c->recovery = (struct proto_recovery){
+            .revision = revision, .session_ttl_s = ttl_s, .had_logins = had_logins};
+    hashes_withhold(args->hashes, c->recovery.revision != 0);
     c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
     c->is_original = text != NULL && copied == NULL && !c->is_awaited;
     if (c->is_awaited)
@@ -433,11 +437,28 @@ static bool recover(struct comparison *c)
 
     if (c->recovery.revision == 0 || index != 0)
         return feed_applied_index(c->args.feed) >= index;
+    peers_require(c->args.peers, PEER_HEADER_KNOWS_RECOVERY); /* The leader may lack it. */
     proto_recovery_encode(&body, &c->recovery);
     if ((c->paused_ms == 0 || now - c->paused_ms >= c->args.self->conf->election_ms) &&
         proposer_propose_own(c->args.proposer, PROTO_KIND_RECOVERY, buf_bytes(&body)) == 0)
         c->paused_ms = now;
     return false;
+}
+
+/* One host alone may know that logins were on. A member tells its hash only after its own entry, so
+ * whoever agrees with it has applied that. Those that run get some time beyond the majority. */
+static void compare_restored(struct comparison *c)
+{
+    enum { GRACE_ELECTIONS = 10 };
+    uint64_t now = self_now_ms(c->args.self);
+    struct tally t = count_chains(c);
+
+    hashes_withhold(c->args.hashes, false);
+    if (c->recovered_ms == 0)
+        c->recovered_ms = now;
+    if (c->recovery.revision == 0 || t.answered == t.up ||
+        now - c->recovered_ms >= GRACE_ELECTIONS * c->args.self->conf->election_ms)
+        conclude(c, t);
 }
 
 void comparison_run(struct comparison *c, uint64_t start_index)
@@ -452,7 +473,7 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     judge_difference(c, own);
     if (c->is_restored) {
         if (recover(c))
-            conclude(c, count_chains(c));
+            compare_restored(c);
         return;
     }
     if (!c->is_awaited && reaches_earlier_release(c)) {

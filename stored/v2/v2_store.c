@@ -210,6 +210,36 @@ const struct v2_event *v2_store_note_event(struct v2_store *s, enum v2_action ac
     return v2_history_at(&s->history, s->history.count - 1);
 }
 
+void v2_store_fill_history(struct v2_store *s, struct bytes path)
+{
+    for (size_t i = 0; i < V2_HISTORY_EVENTS; i++) {
+        uint64_t index = ++s->index;
+        struct v2_event e = {
+            .action = V2_SET,
+            .is_refresh = true,
+            .index = index,
+            .created = index,
+            .path = v2_name_new(path),
+            .node = v2_node_new_file(bytes_of(path.data + 1, path.len - 1), BYTES_EMPTY)};
+
+        v2_history_add(&s->history, &e, &s->garbage);
+    }
+}
+
+/* The path is not V2_FILLER_PATH, which would say that the store was migrated. */
+static void forget_events(struct v2_store *s)
+{
+    s->change_count++;
+    wire_put_u8(&s->ops, OP_FORGET);
+    v2_store_fill_history(s, BYTES_LIT("/_recovery"));
+}
+
+void v2_store_jump(struct v2_store *s, uint64_t index)
+{
+    v2_store_go_on(s, index);
+    forget_events(s);
+}
+
 /* ---- opening ---- */
 
 static int replay_one(struct v2_store *s, struct wire_reader *r)
@@ -223,6 +253,10 @@ static int replay_one(struct v2_store *s, struct wire_reader *r)
 
     if (op == OP_BEGIN) {
         v2_store_begin(s, 0, 0);
+        return 0;
+    }
+    if (op == OP_FORGET) {
+        forget_events(s);
         return 0;
     }
     body = wire_get_bytes(r);
@@ -251,6 +285,7 @@ static int replay_one(struct v2_store *s, struct wire_reader *r)
         memcpy(&s->index, body.data, sizeof(s->index));
         return 0;
     case OP_BEGIN:
+    case OP_FORGET:
         break;
     }
     return -EBADMSG;

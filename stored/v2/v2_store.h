@@ -76,6 +76,11 @@ static inline bool v2_store_wants_begin(const struct v2_store *s)
     return !s->begun && s->root->children.count > 0;
 }
 
+/* After a restore or rescue: continues above `index`, and whoever waits for an earlier event hears that it is gone. */
+void v2_store_jump(struct v2_store *s, uint64_t index);
+/* Leaves the role guest without permissions, which closes the v2 API beside v3 logins. */
+void v2_store_close_to_guests(struct v2_store *s);
+
 /* Whether a key was ever written or v2 authentication is enabled. The history remembers keys that have
  * been deleted or have expired. */
 bool v2_store_is_in_use(const struct v2_store *s);

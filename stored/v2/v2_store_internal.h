@@ -6,7 +6,7 @@
 
 #include "stored/v2/v2_store.h"
 
-enum op { OP_WRITE = 1, OP_EXPIRE = 2, OP_BEGIN = 3, OP_AUTH = 4, OP_GO_ON = 5 };
+enum op { OP_WRITE = 1, OP_EXPIRE = 2, OP_BEGIN = 3, OP_AUTH = 4, OP_GO_ON = 5, OP_FORGET = 6 };
 
 /* The directories above a node, all of them owned. */
 struct trail {
@@ -45,6 +45,9 @@ const struct v2_event *v2_store_note_event(struct v2_store *s, enum v2_action ac
                                            struct bytes path, uint64_t created,
                                            struct v2_node *node, struct v2_node *prev,
                                            bool is_refresh, const struct v2_node *removed);
+
+/* Replaces the history with events that nobody is told of. `path` is a file in the root. */
+void v2_store_fill_history(struct v2_store *s, struct bytes path);
 
 /* v2_store_write.c */
 const struct v2_event *v2_store_remove_node(struct v2_store *s, enum v2_action action,

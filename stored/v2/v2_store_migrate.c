@@ -138,17 +138,7 @@ static void settle(struct v2_store *s, int64_t now_ns)
     for (size_t i = 0; i < list.count; i++)
         renew_lease(s, &list.items[i], now_ns);
     timed_list_fini(&list);
-    /* events that nobody is told of, as many as are kept */
-    for (size_t i = 0; i < V2_HISTORY_EVENTS; i++) {
-        struct v2_event e = {.action = V2_SET,
-                             .is_refresh = true,
-                             .index = ++s->index,
-                             .created = s->index,
-                             .path = v2_name_new(V2_FILLER_PATH),
-                             .node = v2_node_new_file(BYTES_LIT("_"), BYTES_EMPTY)};
-
-        v2_history_add(&s->history, &e, &s->garbage);
-    }
+    v2_store_fill_history(s, V2_FILLER_PATH);
 }
 
 void v2_store_begin(struct v2_store *s, uint64_t index, int64_t now_ns)

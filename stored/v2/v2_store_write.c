@@ -385,3 +385,19 @@ bool v2_store_change_auth(struct v2_store *s, const struct proto_v2_auth_change 
     }
     return indexes > 0;
 }
+
+void v2_store_close_to_guests(struct v2_store *s)
+{
+    CLEANUP(buf_fini) struct buf none = BUF_INIT;
+    struct proto_v2_auth_change m = {.op = PROTO_V2_AUTH_DELETE_ROLE, .name = V2_AUTH_GUEST};
+
+    /* A change would make an unused store look migrated, and that one is closed anyway. */
+    if ((!v2_store_is_in_use(s) && !v2_store_is_migrated(s)) ||
+        (!v2_auth_allows_guests(&s->auth, false) && !v2_auth_allows_guests(&s->auth, true)))
+        return;
+    v2_store_change_auth(s, &m, NULL);
+    proto_v2_names_begin(&none);
+    m.op = PROTO_V2_AUTH_PUT_ROLE;
+    m.set[0] = m.set[1] = buf_bytes(&none);
+    v2_store_change_auth(s, &m, NULL);
+}

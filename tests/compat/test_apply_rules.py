@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from etcd3.etcdrpc import auth_pb2
 
 from tests.cluster.shared import snapshots
+from tests.cluster.shared.backups import backup, must
 from tests.cluster.shared.divergence import refuses_reads
 from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until, wire
 from tests.lib.cluster import Member
@@ -176,6 +177,33 @@ def test_any_lease_id_travels_from_etcd_and_back() -> None:
             client.put(f"key{LEASES[0]}", "v", grant(client, LEASES[0]))
         restart_as(first.members[0], ours.target, crash=True)
         expect_leases(first)
+
+
+@options(**WITH_RELEASE, cases={"restore": False, "rescue": True})
+def test_a_recovery_needs_all_members_upgraded(is_rescue: bool) -> None:
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        one, = cluster.start().members
+        path = backup(one)
+        one.stop()
+        if is_rescue:
+            os.mkdir(f"{one.data_dir}/member/rescuing")
+            one.flags = ["--force-new-cluster"]
+        else:
+            must(0, "is restored", cluster.target.program, "restore", path, "--config-file=", *one.args()[1:])
+        one.start()
+        with one.client() as client:
+            expect("the revision has jumped", client.put("key").header.revision > 1000000)
+        two = cluster.add_member(learner=True)
+        two.target = released()
+        two.launch()
+        one.wait_log("does not support the restore or rescue")
+        two.crash()
+        two.target = cluster.target
+        two.launch()
+        cluster.promote(two)
+        cluster.wait_healthy()
+        expect_agreement(cluster)
 
 
 @options(**WITH_RELEASE)

@@ -9,6 +9,8 @@
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_recovery.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/lease_table/v2_lease.h"
 #include "stored/v2/v2_state.h"
@@ -224,5 +226,60 @@ Test(kv_v2, its_leases_are_nobody_elses)
     reopen(&h);
     cr_assert_eq(kv_v2(h.kv)->index, 5);
     cr_assert_eq(kv_v2(h.kv)->root->children.count, 0);
+    harness_fini(&h);
+}
+
+/* The entry of a restored member, `after_s` seconds into 2027. Returns the TTL of the pause. */
+static int64_t recover(struct harness *h, int64_t session_ttl_s, bool had_logins, int64_t after_s)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    const struct lease *pause;
+
+    wire_put_i64(&b, 1);
+    wire_put_i64(&b, session_ttl_s);
+    wire_put_u8(&b, had_logins);
+    wire_put_i64(&b, (1798761600 + after_s) * 1000000);
+    cr_assert_eq(harness_apply(h, PROTO_KIND_RECOVERY, buf_bytes(&b)), OUT_OK);
+    pause = lease_table_find(kv_leases(h->kv), KV_PAUSE_LEASE);
+    return pause != NULL ? pause->ttl : 0;
+}
+
+Test(kv_v2, every_restored_member_counts_for_the_pause)
+{
+    struct harness h;
+
+    harness_init(&h, false);
+    cr_assert_eq(recover(&h, 0, false, 0), 0);
+    cr_assert_eq(recover(&h, 10, false, 1), 10);
+    cr_assert_eq(recover(&h, 30, false, 2), 30);
+    cr_assert_eq(recover(&h, 20, false, 3), 30);
+    reopen(&h);
+    cr_assert_eq(recover(&h, 50, true, 3600), 30, "a latecomer stops no running cluster");
+    cr_assert(kv_auth_store(h.kv)->enabled);
+    cr_assert_eq(kv_v2(h.kv)->index, V2_FIRST_INDEX, "an unused store is left alone");
+    harness_fini(&h);
+}
+
+Test(kv_v2, every_way_of_opening_finds_a_recovery)
+{
+    CLEANUP(buf_fini) struct buf before = BUF_INIT;
+    struct harness h;
+
+    harness_init(&h, false);
+    fill(&h);
+    recover(&h, 0, true, 0);
+    dump(&h, &before);
+    for (int has_checkpoint = 0; has_checkpoint < 2; has_checkpoint++) {
+        CLEANUP(buf_fini) struct buf now = BUF_INIT;
+
+        reopen(&h);
+        dump(&h, &now);
+        cr_assert(bytes_eq(buf_bytes(&now), buf_bytes(&before)));
+        cr_assert(kv_auth_store(h.kv)->enabled);
+        cr_assert_not(v2_auth_allows_guests(&kv_v2(h.kv)->auth, false));
+        cr_assert_not(v2_store_is_migrated(kv_v2(h.kv)));
+        cr_assert_eq(lease_table_count(kv_leases(h.kv)), 0);
+        harness_checkpoint(&h);
+    }
     harness_fini(&h);
 }

@@ -881,6 +881,7 @@ Test(watch, a_recovery_cancels_those_from_before_its_revision)
     /* The clock is not set, so the revision rises by a billion. */
     for (int field = 0; field < 3; field++)
         wire_put_i64(&body, 0);
+    wire_put_u8(&body, 0);
     apply(w, PROTO_KIND_RECOVERY, body);
     harness_put(&w->h, "k", "new");
     w->revision = 1000000002;

@@ -28,7 +28,6 @@
 #include "lib/proto/freeze.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/proto/recovery.h"
 #include "lib/util/macros.h"
 #include "lib/util/sim_bug.h"
 #include "lib/wire/pb.h"

@@ -13,7 +13,6 @@ enum {
     /* Clients renew after a third of the TTL, so the longest pause covers the longest session. */
     SESSION_TTL_MAX_S = 180,
     PAUSE_MAX_S = 60,
-    JUMP_MIN = 1000000,
     BLIND_JUMP = 1000000000, /* hours of writes at the highest rate, and years at a usual one */
 };
 
@@ -27,7 +26,8 @@ enum {
 int64_t kv_recovered_revision(int64_t known, int64_t unix_us)
 {
     known = MIN(known, KV_REVISION_MAX - BLIND_JUMP);
-    return unix_us >= MAX(known + JUMP_MIN, CLOCK_FIRST_US) && unix_us <= CLOCK_LAST_US
+    return unix_us >= MAX(known + PROTO_RECOVERY_JUMP_MIN, CLOCK_FIRST_US) &&
+                   unix_us <= CLOCK_LAST_US
                ? unix_us
                : known + BLIND_JUMP;
 }
@@ -50,10 +50,8 @@ static bool is_session(const struct lease *l)
 {
     struct name_search search = {0};
 
-    if (v2_lease_is(l->id))
-        return false;
-    if (l->ttl <= SESSION_TTL_MAX_S)
-        return true;
+    if (l->ttl <= SESSION_TTL_MAX_S || v2_lease_is(l->id))
+        return l->ttl <= SESSION_TTL_MAX_S && l->id != KV_PAUSE_LEASE;
     snprintf(search.suffix, sizeof(search.suffix), "/%" PRIx64, (uint64_t)l->client_id);
     lease_keys_each(&l->keys, seek_name, &search);
     return search.is_found;
@@ -78,7 +76,7 @@ int64_t kv_longest_session(const struct kv *kv)
     int64_t ttl = 0;
 
     for (uint64_t id = 0; (l = next_session(kv, &id)) != NULL;)
-        if (l->keys.count > 0)
+        if (l->keys.count > 0 && !v2_lease_is(l->id))
             ttl = MAX(ttl, l->ttl);
     return ttl;
 }
@@ -101,27 +99,62 @@ static bool reach_leases(struct kv *kv)
     return true;
 }
 
-int kv_apply_recovery(struct kv *kv, struct kv_writer *w, struct bytes body)
+/* Replaces a shorter pause. */
+static void pause_grants(struct kv *kv, int64_t ttl_s)
 {
-    struct proto_recovery m;
-    struct lease *l;
-    int64_t pause_s;
+    struct lease *l = lease_table_find(&kv->leases, KV_PAUSE_LEASE);
 
-    if (proto_recovery_decode(body, &m) != 0)
-        return OUT_MALFORMED;
-    /* Each of several restored members proposes one, and the first usually does for all. */
-    if (m.revision != 0 && kv->revision - JUMP_MIN >= m.revision)
-        return OUT_OK;
-    if (!reach_leases(kv))
-        return -EAGAIN;
-    pause_s = MAX(m.session_ttl_s, kv_longest_session(kv));
-    kv->revision = kv_recovered_revision(MAX(kv->revision, m.revision), m.unix_us);
+    ttl_s = MIN(ttl_s, (int64_t)PAUSE_MAX_S);
+    if (ttl_s <= (l != NULL ? l->ttl : 0))
+        return;
+    if (l != NULL)
+        kv_v2_expire(kv, l);
+    lease_table_grant_own(&kv->leases, KV_PAUSE_LEASE, ttl_s);
+}
+
+static void jump(struct kv *kv, struct kv_writer *w, const struct proto_recovery *m)
+{
+    struct lease *l;
+
+    pause_grants(kv, MAX(m->session_ttl_s, kv_longest_session(kv)));
+    kv->revision = kv_recovered_revision(MAX(kv->revision, m->revision), m->unix_us);
     kv->compact_revision = kv->revision;
     kv_compact_wake(kv);
     *w = (struct kv_writer){.main = kv->revision + 1};
-    for (uint64_t id = 0; (l = next_session(kv, &id)) != NULL;)
-        kv_lease_expire(kv, w, l);
-    if (pause_s > 0)
-        lease_table_grant_own(&kv->leases, KV_PAUSE_LEASE, MIN(pause_s, (int64_t)PAUSE_MAX_S));
-    return OUT_OK;
+    for (uint64_t id = 0; (l = next_session(kv, &id)) != NULL;) {
+        if (v2_lease_is(l->id))
+            kv_v2_expire(kv, l);
+        else
+            kv_lease_expire(kv, w, l);
+    }
+    if (v2_store_is_in_use(&kv->v2))
+        v2_store_jump(&kv->v2, (uint64_t)kv_recovered_revision((int64_t)kv->v2.index, m->unix_us));
+}
+
+/* Whether the longest pause would be over by now. The revision tells the time of the jump. */
+static bool is_late(const struct kv *kv, const struct proto_recovery *m)
+{
+    return kv->revision >= CLOCK_FIRST_US &&
+           m->unix_us > kv->revision + PAUSE_MAX_S * INT64_C(1000000);
+}
+
+int kv_apply_recovery(struct kv *kv, struct kv_writer *w, struct bytes body)
+{
+    const struct proto_payload payload = {.kind = PROTO_KIND_RECOVERY, .body = body};
+    struct proto_recovery m;
+
+    if (proto_recovery_decode(body, &m) != 0)
+        return OUT_MALFORMED;
+    /* Each of several restored members proposes one, and the first jump usually does for all. */
+    if (m.revision == 0 || kv->revision - PROTO_RECOVERY_JUMP_MIN < m.revision) {
+        if (!reach_leases(kv))
+            return -EAGAIN;
+        jump(kv, w, &m);
+    } else if (!is_late(kv, &m)) {
+        pause_grants(kv, m.session_ttl_s);
+    }
+    if (!m.had_logins || kv->auth.enabled)
+        return OUT_OK;
+    v2_store_close_to_guests(&kv->v2);
+    return kv_auth_apply(kv, &payload, kv->applied_index + 1, NULL, NULL);
 }

@@ -8,6 +8,10 @@
  * - No lease is granted for as long as the longest of those sessions could have lasted, up to a limit.
  *   A holder from the lost history learns at its next keep-alive that its lease is gone, and nobody
  *   can take its lock before that. The pause is itself a lease, which no client can see or name.
+ * - If the v2 API is in use, its index jumps likewise, its events are forgotten, and its short TTLs end.
+ * - Logins that were on are switched on, and the v2 API is closed to guests with them.
+ *
+ * A further entry, from another restored member, can still lengthen the pause and switch logins on.
  */
 #ifndef CONCLAVE_STORED_KV_APPLY_KV_RECOVERY_H
 #define CONCLAVE_STORED_KV_APPLY_KV_RECOVERY_H

@@ -308,19 +308,6 @@ static int take_auth(struct kv_import *m, const struct bbolt_item *item, char **
                                               : 0;
 }
 
-/* No password has that hash, but the admin socket can set another. */
-static void enable_auth(struct auth_store *a)
-{
-    const struct bytes root = BYTES_LIT("root");
-    bool changed;
-
-    (void)auth_store_role_add(a, root);
-    (void)auth_store_user_add(a,
-                              &(struct auth_user_args){.name = root, .password = BYTES_LIT("!")});
-    (void)auth_store_user_grant(a, root, root, &changed);
-    a->enabled = true;
-}
-
 static int read_tables(struct kv_import *m, char **ret_error)
 {
     int64_t scheduled, finished;
@@ -352,9 +339,6 @@ static int read_tables(struct kv_import *m, char **ret_error)
     if (r == 0)
         r = each(m, ETCD_AUTH, take_auth, ret_error); /* last: it has the revision */
     m->auth.revision = MAX(m->auth.revision, UINT64_C(1));
-    m->result.is_auth_forced = m->args.enables_auth && !m->auth.enabled;
-    if (m->result.is_auth_forced)
-        enable_auth(&m->auth);
     if (m->auth.user_count > 0)
         m->auth.revision += m->args.bump_auth_revision;
     return r;
@@ -554,8 +538,6 @@ static uint64_t state_hash(const struct kv_import *m)
     wire_put_u64(&b, m->args.bump_revision);
     wire_put_u64(&b, m->args.index);
     buf_append_bytes(&b, m->args.members);
-    if (m->result.is_auth_forced)
-        buf_append_u8(&b, 1);
     sha256_of(buf_bytes(&b), digest);
     memcpy(&hash, digest, sizeof(hash));
     return hash;

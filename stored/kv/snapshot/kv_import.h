@@ -32,11 +32,10 @@ struct kv_import_args {
      * that clients that cache by revision notice. 0: as it is. */
     uint64_t bump_revision;
     uint64_t bump_auth_revision; /* is added to the auth revision if the file has users */
-    bool enables_auth;    /* even if the file has it off; adds a root without a usable password */
-    bool without_v3;      /* an empty store but for the keys of API 2 */
-    bool expects_offsite; /* sets the off-host mark even if the file lacks it */
-    bool without_values;  /* for kv_rehearsal.h */
-    bool accepts_inconsistency; /* what kv_lineage.h finds is counted instead of refused */
+    bool without_v3;             /* an empty store but for the keys of API 2 */
+    bool expects_offsite;        /* sets the off-host mark even if the file lacks it */
+    bool without_values;         /* for kv_rehearsal.h */
+    bool accepts_inconsistency;  /* what kv_lineage.h finds is counted instead of refused */
     /* The chain hash of the state; 0: made from the file, so that only equal files give equal ones. */
     uint64_t chain_hash;
     /* Returns the hash to store for a user. NULL: that of the file. */
@@ -70,7 +69,6 @@ struct kv_import_result {
     /* auth is on and nobody has the role root. No request leads there, or out of it; etcd starts with
      * such a file as well. */
     bool locked_out;
-    bool is_auth_forced; /* by enables_auth */
 };
 void kv_import_get_result(const struct kv_import *m, struct kv_import_result *ret);
 

@@ -390,6 +390,7 @@ def test_old_disk_that_has_removed_the_rescued_member_stops_no_rescue():
 def test_bootstrap_from_a_snapshot(has_logins):
     with Cluster(1, tls=True).start() as source, AutoCluster(logins=True) as cluster:
         revision = source.client().put("key", "value").header.revision
+        expect("a v2 write", source.members[0].http("/v2/keys/queue?value=secret", "")[0], 201)
         login = ["--user", ":".join(ROOT)] if has_logins else []
         if has_logins:
             source.enable_auth()
@@ -415,6 +416,7 @@ def test_bootstrap_from_a_snapshot(has_logins):
             expect("the revisions", [client.get(key)[0].mod_revision for key in ("key", "later")], [revision, later])
             expect("an anonymous get", error_of(member.client(user=None, wait_for_ready=True).get, "key"),
                    "etcdserver: permission denied")
+            expect("an anonymous v2 get", member.http("/v2/keys/queue")[0], 401)
 
 
 def test_corrupt_snapshot_creates_no_cluster():
