@@ -1,5 +1,6 @@
 """What clients that keep running see of `conclave restore` and `rescue`: revisions, watches, locks and logins."""
 
+import json
 import os
 import shutil
 
@@ -7,7 +8,7 @@ import grpc
 
 from tests.cluster.shared.backups import backup, ctl, must
 from tests.examples.support import Site
-from tests.lib import Cluster, Failure, expect, expect_in, options, start_together, until
+from tests.lib import Cluster, Failure, expect, expect_in, options, start_together, until, wire
 from tests.lib.bucket import Bucket
 from tests.lib.client import error_of
 from tests.lib.wire.protobuf import msg
@@ -143,6 +144,70 @@ def test_logins_stay_on_and_revoked_users_need_a_choice():
         must(2, "authentication failed", *ctl(member), "--user=root:!", "get", "key")
 
 
+def v2(member, method, path):
+    status, _, body = wire.http_call(member.endpoint(), method, f"/v2/keys/{path}")
+    return status, json.loads(body)
+
+
+def test_v2_index_rises_and_short_ttls_end():
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        member, = cluster.start().members
+        for query in "key?value=kept", "leader?value=deposed&ttl=180", "cached?value=kept&ttl=3600":
+            expect(query, v2(member, "PUT", query)[0], 201)
+        path = backup(member)
+        for _ in range(2):
+            seen = v2(member, "PUT", "key?value=lost")[1]["node"]["modifiedIndex"]
+            restore_all(cluster, path)
+            for _ in range(2):
+                expect("the keys", sorted(n["key"] for n in v2(member, "GET", "")[1]["node"]["nodes"]), ["/cached", "/key"])
+                expect("an old wait", v2(member, "GET", f"key?wait=true&waitIndex={seen + 1}")[1]["errorCode"], 401)
+                member.crash()
+                member.start()
+            index = v2(member, "PUT", "key?value=new")[1]["node"]["modifiedIndex"]
+            expect(f"{seen} < {index} < 2^53", seen < index < 2**53)
+            expect("a stale swap", v2(member, "PUT", f"key?value=stale&prevIndex={seen}")[1]["errorCode"], 101)
+            expect("a new wait", v2(member, "GET", f"key?wait=true&waitIndex={index}")[1]["node"]["value"], "new")
+        restore_all(cluster, backup(member))
+        expect("the value in a backup of a restored cluster", v2(member, "GET", "key")[1]["node"]["value"], "new")
+
+
+def test_one_host_keeps_logins_on_for_all_and_closes_v2():
+    with Cluster(3) as cluster:
+        os.chdir(cluster.dir)
+        knowing, *wiped = cluster.start().members
+        expect("a v2 write", v2(knowing, "PUT", "key?value=secret")[0], 201)
+        until("it is applied everywhere", lambda: all(v2(m, "GET", "key")[0] == 200 for m in wiped))
+        path = backup(knowing)
+        cluster.enable_auth()
+        cluster.stop()
+        for member in wiped:
+            shutil.rmtree(member.data_dir)
+            restore(member, path)
+        for _ in range(2):
+            restore(knowing, path, says="Logins stay on")
+
+        def expect_closed(member):
+            def refuses():
+                with member.client(user=None) as client:
+                    error = error_of(client.get, "key")
+                expect("an anonymous get fails", bool(error))
+                return error == "etcdserver: user name is empty"
+            until(f"{member} wants a login", refuses)
+            expect("an anonymous v2 get", v2(member, "GET", "key")[0], 401)
+
+        for member in knowing, wiped[0]:
+            member.launch()
+        expect_closed(wiped[0])
+        wiped[1].launch()
+        expect_closed(wiped[1])
+        knowing.crash()
+        knowing.launch()
+        expect_closed(knowing)
+        for member in cluster.members:
+            member.expect_not_logged("differ")
+
+
 def test_archive_is_consulted_where_the_host_remembers_nothing():
     with host() as h, Bucket() as bucket:
         def upload(*words):
@@ -177,6 +242,9 @@ def test_managed_host_resumes_its_backups_and_is_rescued():
         command = f"{PREFIX}/bin/conclave restore {o.bucket.url()} --identity {o.dir}/key --name n9 --address {new.address}"
         said = new.execute("sh", "-c", f"printf 'y\\ny\\n' | script -qec '{command}' /dev/null")
         expect_in("CA:           included", said.partition("Resume the off-host backups now?")[2])
+        said = new.execute("sh", "-c", f"{PREFIX}/bin/conclave restore {o.bucket.url()} --identity {o.dir}/key --yes -w json 2>{o.dir}/said")
+        expect("the reported revision", json.loads(said)["revision"], new.ctl("--admin", "get", "key")["header"]["revision"])
+        expect_in("a mistake, use:\n  --timeline 0001", (o.dir / "said").read_text())
         seen = new.ctl("--admin", "put", "key", "kept")["header"]["revision"]
         lost = new.ctl("--admin", "member", "add", "lost", "--peer-urls=https://127.0.0.1:1")["member"]["ID"]
         until("the rescue", lambda: new.conclave("rescue", "--yes", f"--expel={lost:x}"), 60, 1, despite=Failure)
