@@ -107,7 +107,8 @@ bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req
 
 const char v2_guests_remedy[] =
     "revoke the permissions of the role guest with the v2 command `role revoke guest --path '/*' "
-    "--rw`, or create it without any with `role add guest` if it does not exist";
+    "--rw`, or, if v2 authentication is off, close the v2 API with `role add " PROTO_V2_ROLE_CLOSED
+    "`";
 
 bool v2_guests_have_access(const struct gatewayd *gw)
 {
@@ -118,14 +119,15 @@ bool v2_guests_have_access(const struct gatewayd *gw)
     return v2_is_served(gw) && is_wanted && (auth->v2_guests_read || auth->v2_guests_write);
 }
 
-void v2_guests_add_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call)
+void v2_add_empty_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call,
+                       const char *name)
 {
     CLEANUP(buf_fini) struct buf none = BUF_INIT, body = BUF_INIT;
 
     proto_v2_names_begin(&none);
     proto_v2_auth_change_encode(
         &body, &(struct proto_v2_auth_change){.op = PROTO_V2_AUTH_PUT_ROLE,
-                                              .name = BYTES_LIT("guest"),
+                                              .name = bytes_str(name),
                                               .set = {buf_bytes(&none), buf_bytes(&none)}});
     call->body = bytes_of(memcpy(http_req_memory(req, body.len), body.data, body.len), body.len);
     backend_propose(gw->backend, call, PROTO_KIND_V2_AUTH);

@@ -35,8 +35,9 @@ bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req
 /* Whether anonymous clients can use some v2 key at this member without passing v3 authentication. */
 bool v2_guests_have_access(const struct gatewayd *gw);
 extern const char v2_guests_remedy[];
-/* Proposes the role guest without permissions. A role that exists stays as it is. `call->done` gets
+/* Proposes a v2 role without permissions. A role that exists stays as it is. `call->done` gets
  * OUT_PERMISSION_DENIED if v2 authentication is enabled and the call is not from its root. */
-void v2_guests_add_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call);
+void v2_add_empty_role(struct gatewayd *gw, struct http_req *req, struct backend_call *call,
+                       const char *name);
 
 #endif

@@ -209,30 +209,37 @@ void v2_auth_roles_serve(struct v2_call *call)
 
 /* ---- on and off ---- */
 
-static void on_guest_added(struct backend_call *backend, int outcome, struct bytes part,
-                           uint64_t total_bytes)
+static void switch_over(struct v2_call *call)
+{
+    change(call, &(struct proto_v2_auth_change){
+                     .op = method_is(call, "PUT") ? PROTO_V2_AUTH_ENABLE : PROTO_V2_AUTH_DISABLE});
+}
+
+static void on_role_added(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
 {
     struct v2_call *call = CONTAINER_OF(backend, struct v2_call, backend);
 
     if (outcome == OUT_OK)
-        change(call, &(struct proto_v2_auth_change){.op = PROTO_V2_AUTH_ENABLE});
+        switch_over(call);
     else if (!v2_is_about_identity(call, outcome))
         v2_refuse_outcome(call->gw, call->req, outcome);
 }
 
-/* Without a role guest, enabling creates one that may do everything. That must not undo v3 logins. */
+/* Neither direction may undo v3 logins. Without a role guest, enabling creates one that may do
+ * everything, and without the mark, disabling opens the API. */
 static void serve_switch(struct v2_call *call)
 {
     const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
     bool enables = method_is(call, "PUT");
 
-    if (enables && auth->enabled && !auth->v2_enabled) {
-        call->backend.done = on_guest_added;
-        v2_guests_add_role(call->gw, call->req, &call->backend);
+    if (!auth->enabled || enables == auth->v2_enabled) {
+        switch_over(call);
         return;
     }
-    change(call, &(struct proto_v2_auth_change){.op = enables ? PROTO_V2_AUTH_ENABLE
-                                                              : PROTO_V2_AUTH_DISABLE});
+    call->backend.done = on_role_added;
+    v2_add_empty_role(call->gw, call->req, &call->backend,
+                      enables ? "guest" : PROTO_V2_ROLE_CLOSED);
 }
 
 void v2_auth_enable_serve(struct v2_call *call)

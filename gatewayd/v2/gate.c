@@ -6,8 +6,9 @@
  * user may read, and the v3 root user may set up v2 authentication. Nobody may write a key.
  *
  * A cluster may have had v3 logins and anonymous v2 clients before this rule applied to it, in etcd or
- * in an earlier release. The gate therefore stays open for a used store, until the role guest says
- * otherwise. `auth enable` of either API creates that role without permissions.
+ * in an earlier release. The gate therefore stays open for a used store, until it has the role
+ * PROTO_V2_ROLE_CLOSED. The v3 `auth enable` creates that role, and so does the v2 `auth disable`
+ * while v3 logins are on.
  *
  * A cluster that was migrated from etcd keeps etcd's default, and has a v2 API only where enable-v2 is
  * set explicitly: etcd's directory can hold v2 keys that no client has been able to read for years.

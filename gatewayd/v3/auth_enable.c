@@ -4,7 +4,7 @@
  * a v2 user with the role root, as a snapshot does.
  *
  * Logins must not leave the v2 keys to anonymous clients. Without v2 authentication, the call closes the
- * v2 API first. It never takes away permissions that the role guest has, but is refused for them.
+ * v2 API first. With it, the call is refused while the role guest has permissions.
  *
  * The checks precede the proposal, because earlier releases would apply the entry regardless. If v2
  * authentication is enabled in between, the result is that of the opposite order.
@@ -75,8 +75,8 @@ static void on_guests_known(struct backend_call *backend, int outcome, struct by
 }
 
 /* stored announces the new role before the result of a later read. */
-static void on_guest_added(struct backend_call *backend, int outcome, struct bytes part,
-                           uint64_t total_bytes)
+static void on_v2_closed(struct backend_call *backend, int outcome, struct bytes part,
+                         uint64_t total_bytes)
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
 
@@ -92,8 +92,8 @@ static void close_v2_and_propose(struct grpc_call *call)
         propose(call);
         return;
     }
-    call->backend.done = on_guest_added;
-    v2_guests_add_role(call->gw, call->base.request->http, &call->backend);
+    call->backend.done = on_v2_closed;
+    v2_add_empty_role(call->gw, call->base.request->http, &call->backend, PROTO_V2_ROLE_CLOSED);
 }
 
 static void on_v2_user(struct grpc_call *call, int outcome);

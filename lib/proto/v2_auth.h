@@ -24,6 +24,9 @@ bool proto_v2_names_are_any(struct bytes names); /* there is at least one */
 
 /* ---- changes: the body of a V2_AUTH ---- */
 
+/* The role that marks a closed v2 API (v2_auth_allows_guests). It is stored, so the name is fixed. */
+#define PROTO_V2_ROLE_CLOSED "conclave-closed"
+
 enum proto_v2_auth_op {
     PROTO_V2_AUTH_PUT_USER = 1, /* make one, or change one: etcd's rules say which */
     PROTO_V2_AUTH_DELETE_USER = 2,

@@ -137,14 +137,14 @@ bool v2_auth_is_root(const struct v2_auth *a, struct bytes name)
                             proto_v2_names_have(buf_bytes(&user->lists[0]), V2_AUTH_ROOT));
 }
 
-/* While v2 authentication is off, no entry depends on the role guest, and access is all or nothing.
- * gatewayd then closes the v2 API beside v3 logins, if that role exists and may not write all keys. */
+/* While v2 authentication is off, access is all or nothing, and no entry depends on this result.
+ * gatewayd then closes the v2 API beside v3 logins if the mark exists, whatever its permissions. */
 bool v2_auth_allows_guests(const struct v2_auth *a, bool write)
 {
     const struct v2_account *guest = v2_accounts_find(&a->roles, V2_AUTH_GUEST);
 
     if (!a->enabled)
-        return guest == NULL || proto_v2_names_have(buf_bytes(&guest->lists[1]), BYTES_LIT("/*"));
+        return v2_accounts_find(&a->roles, BYTES_LIT(PROTO_V2_ROLE_CLOSED)) == NULL;
     return guest != NULL && proto_v2_names_are_any(buf_bytes(&guest->lists[write]));
 }
 

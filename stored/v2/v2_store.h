@@ -78,7 +78,7 @@ static inline bool v2_store_wants_begin(const struct v2_store *s)
 
 /* After a restore or rescue: continues above `index`, and whoever waits for an earlier event hears that it is gone. */
 void v2_store_jump(struct v2_store *s, uint64_t index);
-/* Leaves the role guest without permissions, which closes the v2 API beside v3 logins. */
+/* Closes the v2 API beside v3 logins: by the mark, or under v2 authentication by emptying the role guest. */
 void v2_store_close_to_guests(struct v2_store *s);
 
 /* Whether a key was ever written or v2 authentication is enabled. The history remembers keys that have

@@ -389,7 +389,9 @@ bool v2_store_change_auth(struct v2_store *s, const struct proto_v2_auth_change 
 void v2_store_close_to_guests(struct v2_store *s)
 {
     CLEANUP(buf_fini) struct buf none = BUF_INIT;
-    struct proto_v2_auth_change m = {.op = PROTO_V2_AUTH_DELETE_ROLE, .name = V2_AUTH_GUEST};
+    struct proto_v2_auth_change m = {.op = PROTO_V2_AUTH_DELETE_ROLE,
+                                     .name = s->auth.enabled ? V2_AUTH_GUEST
+                                                             : BYTES_LIT(PROTO_V2_ROLE_CLOSED)};
 
     /* A change would make an unused store look migrated, and that one is closed anyway. */
     if ((!v2_store_is_in_use(s) && !v2_store_is_migrated(s)) ||

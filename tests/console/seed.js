@@ -77,8 +77,8 @@ export async function startSeededCluster() {
   await cluster.addUser('alice', 'developer', {'/config/': 'READWRITE', '/flags/': 'READWRITE', '/services/': 'READ'});
   await cluster.addUser('viewer', 'config-reader', {'/config/': 'READ'});
   await cluster.enableAuth();
-  // The tests use v2 keys without v2 users, as in a cluster whose logins are older than the role guest.
-  const opened = await fetch(`${cluster.entry.url}/v2/auth/roles/guest`, {method: 'DELETE', headers: {authorization: `Basic ${btoa(`root:${PASSWORD}`)}`}});
+  // The tests use v2 keys without v2 users, as in a cluster whose logins an earlier release enabled.
+  const opened = await fetch(`${cluster.entry.url}/v2/auth/roles/conclave-closed`, {method: 'DELETE', headers: {authorization: `Basic ${btoa(`root:${PASSWORD}`)}`}});
   if (!opened.ok) throw new Error(`the v2 API stays closed: ${await opened.text()}`);
   return cluster;
 }

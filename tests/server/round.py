@@ -112,9 +112,9 @@ class Round:
                     stream = c.call(f"/etcdserverpb.Auth/{name}", request)
                     return stream.code == 0 or "already exists" in stream.text or "user name is empty" in stream.text
                 until(f"{name} succeeds", is_done, self.timeout_s)
-        # The v2 clients stay anonymous, as in a cluster whose logins are older than the role guest.
+        # The v2 clients stay anonymous, as in a cluster whose logins an earlier release enabled.
         root = wire.basic(f"root:{careless.PASSWORD}")
-        until("v2 is open", lambda: wire.http_call(endpoint, "DELETE", "/v2/auth/roles/guest", b"", root)[0] in (200, 404), self.timeout_s)
+        until("v2 is open", lambda: wire.http_call(endpoint, "DELETE", "/v2/auth/roles/conclave-closed", b"", root)[0] in (200, 404), self.timeout_s)
 
     def status(self, member):
         """The fields of a response header."""

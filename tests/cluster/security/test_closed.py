@@ -265,6 +265,8 @@ def test_auth_enable_closes_a_used_v2_api(target):
             ROOT.must(m, "PUT", "keys/kept?prevValue=1", "2")
             ROOT.must(m, "DELETE", "auth/enable")
             check_closed(m)
+            ROOT.must(m, "DELETE", "auth/roles/guest")
+            check_closed(m)
             m.expect_not_logged(WARNING)
             cluster.stop()
     return "in use, and set explicitly"
@@ -286,20 +288,37 @@ def test_enable_v2_does_not_open_a_cluster_with_logins(target):
 
 @options(not_on_etcd="etcd has no such rule")
 def test_anonymous_v2_clients_beside_older_logins_keep_their_access(target):
-    """Earlier releases and etcd enabled logins without creating the role guest."""
+    """Earlier releases and etcd enabled logins without the mark, and a role guest meant nothing without v2 logins."""
     with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
         m = cluster.members[0]
         NOBODY.must(m, "PUT", "keys/lock", "1")
+        NOBODY.must(m, "PUT", "auth/roles/guest", {"role": "guest"})
         enable_auth(m)
-        ROOT.must(m, "DELETE", "auth/roles/guest")
+        ROOT.must(m, "DELETE", "auth/roles/conclave-closed")
         m.wait_log(WARNING)
         expect("doctor", doctor_says(m), "warning")
         must(m, "--user=root:pw", "auth", "enable")
         NOBODY.must(m, "PUT", "keys/lock", "2")
-        must(m, "role", "add", "guest", ETCDCTL_API="2")
+        must(m, "role", "add", "conclave-closed", ETCDCTL_API="2")
         check_closed(m)
         cluster.stop()
-    return "until the role guest is added"
+    return "until the mark is added"
+
+
+@options(not_on_etcd="etcd has no such rule")
+def test_v2_auth_disable_leaves_the_api_closed(target):
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
+        m = cluster.members[0]
+        NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "pw"})
+        NOBODY.must(m, "PUT", "auth/enable")
+        ROOT.must(m, "PUT", "keys/kept", "1")
+        ROOT.must(m, "DELETE", "auth/roles/guest")
+        enable_auth(m, "--user=root:pw")
+        ROOT.must(m, "DELETE", "auth/enable")
+        check_closed(m)
+        m.expect_not_logged(WARNING)
+        cluster.stop()
+    return "also without a role guest"
 
 
 @options(not_on_etcd="etcd has no such rule")
