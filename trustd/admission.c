@@ -151,6 +151,18 @@ static int check_others(const struct trustd *t, struct request *r)
     return 0;
 }
 
+/* `conclave join` learns from the wording that nothing was removed. */
+static int fail_unchecked(struct request *r)
+{
+    const struct trust_error why = r->error;
+
+    if (why.code != TRUST_BUSY || strstr(why.text, TRUST_NOT_REMOVED_YET) != NULL)
+        return -1;
+    return trust_fail(&r->error, TRUST_BUSY,
+                      "%s" TRUST_NOT_REMOVED_YET "it is known to be lost; %s", r->in.join.replace,
+                      why.text);
+}
+
 /* Fails if the host that is to be replaced works. The one at the caller's address is the caller itself,
  * which has lost its key. Waits. */
 static int check_is_lost(struct trustd *t, struct request *r)
@@ -172,7 +184,7 @@ static int check_is_lost(struct trustd *t, struct request *r)
     else if (cluster_member_of(t, host_of(t, id)) != NULL
                  ? cluster_hears(t, name, &is_running, &r->error) < 0
                  : roll_call_find(t, id, &is_running, &r->error) < 0)
-        return -1;
+        return fail_unchecked(r);
     if (!is_running)
         return 0;
     return trust_fail(

@@ -159,10 +159,14 @@ int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e)
 int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e)
 {
     CLEANUP(member_view_fini) struct member_view view = {0};
-    struct trust_error ignored;
+    struct trust_error why;
 
     *ret = false;
-    (void)cluster_view(t, &view, &ignored);
+    if (cluster_view(t, &view, &why) < 0)
+        return access_recheck(t, e) < 0
+                   ? -1
+                   : trust_fail(e, TRUST_BUSY, "%s cannot tell whether %s is running: %s",
+                                t->self.name, name, why.text);
     for (size_t i = 0; i < view.count; i++)
         *ret |= strcmp(view.members[i].name, name) == 0 && view.members[i].is_connected;
     return access_recheck(t, e);

@@ -52,13 +52,17 @@ int op_locate(struct trustd *t, struct request *r)
 {
     CLEANUP(host_record_fini) struct host_record host = host_record_copy(host_of(t, r->caller));
     bool responds, is_connected = false;
+    struct trust_error ignored;
 
     if (*host.address == '\0')
         return trust_fail(&r->error, TRUST_DENIED, "%s has no address", host.name);
     trustd_pause(t);
     responds = trust_host_responds(t->dir, r->caller, host, t->self.client_port);
-    if (trustd_resume(t, &r->error) < 0 ||
-        (!responds && cluster_hears(t, host.name, &is_connected, &r->error) < 0))
+    if (trustd_resume(t, &r->error) < 0)
+        return -1;
+    /* While hosts move, the local member may be down, and is then connected to nobody. */
+    if (!responds && cluster_hears(t, host.name, &is_connected, &ignored) < 0 &&
+        access_recheck(t, &r->error) < 0)
         return -1;
     respond_locate(r->out, &(struct locate_response){.responder = t->self.name,
                                                      .address = host.address,

@@ -289,7 +289,8 @@ MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *
 int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *e);
 /* *ret says whether the local member's auth tokens are JWTs. Waits. */
 MUST_CHECK int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e);
-/* *ret says whether the local member is connected to the one with this name. Waits. */
+/* *ret says whether the local member is connected to the one with this name. Fails with TRUST_BUSY
+ * if it does not tell. Waits. */
 MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);
 /* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
 MUST_CHECK int cluster_tell_leader(struct trustd *t, struct trust_error *e);

@@ -234,6 +234,9 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         if self.path == "/metrics":
             self.respond(200, own.estate.metrics().encode())
             return
+        if own.estate.view_fails:
+            self.respond(503, b'{"code": 14, "message": "raftd does not respond"}')
+            return
         running = {host.peer_url for host in own.peers()}
         with own.estate.lock:
             members = [{"id": f"{int(m['ID']):x}", "name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
@@ -439,7 +442,7 @@ class Estate:
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port, self.connections, self.removed = free_port(), set(), {}
-        self.auth_token = "simple"
+        self.auth_token, self.view_fails = "simple", False
         self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)

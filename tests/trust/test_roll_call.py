@@ -76,6 +76,17 @@ def test_only_a_lost_host_is_replaced(role):
 
 
 @needs_driver
+def test_unchecked_member_is_not_replaced():
+    with Estate() as e:
+        token = e.token(uses=1)  # It names only n1, so n3 is not asked about itself.
+        n1, _, n3 = e.three()
+        new = Host(e, "new")
+        e.view_fails = True
+        refuses("busy", "n3 is removed only once it is known to be lost", lambda: new.enroll(token, n3.name))
+        expect("the members and the revoked keys", (members(e), n1.revoked()), (["n1", "n2", "n3"], set()))
+
+
+@needs_driver
 def test_roll_call_ends_beside_another():
     with Estate(lifetime_s=SHORT_LIFETIME_S) as e:
         n1, n2, n3 = e.three()
