@@ -39,7 +39,7 @@ const struct http_limits http_limits_default = {
 enum {
     TICK_MS_MAX = 1000,
     TICK_MS_MIN = 5,
-    CROWD = 256, /* of new TLS connections */
+    CROWD = 256, /* of TLS handshakes in progress */
 };
 
 static uint64_t min_time(uint64_t a, uint64_t b)
@@ -100,22 +100,33 @@ static bool is_new_tls(const struct http_conn *conn)
     return conn->proto == NULL && !conn->lingering && conn->transport.ops->handshake != NULL;
 }
 
+static bool has_spoken(const struct http_conn *conn)
+{
+    return conn->has_begun_handshake || !list_empty(&conn->unread_link);
+}
+
 /* A crowd of handshakes keeps the clients' hosts as busy as the server, so the deadline for a slow
- * client would close them all. They get as long as an idle connection. */
-static void prolong_crowd(struct http_server *server)
+ * client would close them all. They get as long as an idle connection. A silent connection makes no
+ * crowd, but may be the next of such a host, so it is spared while the crowd lasts. */
+static void prolong_crowd(struct http_server *server, uint64_t now_ms)
 {
     size_t count = 0;
 
-    LIST_FOREACH(it, &server->conns)
-        count += is_new_tls(LIST_ENTRY(it, struct http_conn, link));
+    LIST_FOREACH(it, &server->conns) {
+        const struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
+
+        count += is_new_tls(conn) && has_spoken(conn);
+    }
     if (count < CROWD)
         return;
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
+        uint64_t end_ms = conn->opened_ms + server->limits.idle_ms_max;
 
+        if (!has_spoken(conn))
+            end_ms = MIN(end_ms, now_ms + server->limits.header_ms_max);
         if (is_new_tls(conn) && conn->deadline_ms != 0)
-            conn->deadline_ms =
-                MAX(conn->deadline_ms, conn->opened_ms + server->limits.idle_ms_max);
+            conn->deadline_ms = MAX(conn->deadline_ms, end_ms);
     }
 }
 
@@ -125,7 +136,7 @@ static void server_on_tick(void *user)
     uint64_t now_ms = loop_now_ms(server->loop);
     bool cut = server->draining && now_ms >= server->drain_deadline_ms;
 
-    prolong_crowd(server);
+    prolong_crowd(server, now_ms);
     LIST_FOREACH_SAFE(it, next, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 

@@ -51,11 +51,24 @@ def test_crowd_may_be_slow(node, e):
         return
     with contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(e.connect_tcp()) for _ in range(CROWD)]
-        hold("header-timeout passes", 12)
-        hello = client_hello(e)
+        late, hello = stack.enter_context(e.connect_tcp()), client_hello(e)
         for sock in crowd:
-            sock.sendall(hello)
-        expect("the responses to late hellos", {sock.recv(1) for sock in crowd}, {HANDSHAKE_RECORD})
+            sock.sendall(hello[:1])
+        hold("header-timeout passes", 12)
+        for sock in crowd:
+            sock.sendall(hello[1:])
+        late.sendall(hello)
+        expect("the responses to late hellos", {sock.recv(1) for sock in [*crowd, late]}, {HANDSHAKE_RECORD})
+
+
+@at_every_node("tls", alone=True)
+def test_silent_connections_make_no_crowd(node, e):
+    if node.mode != "member":
+        return
+    with contextlib.ExitStack() as stack:
+        for sock in [stack.enter_context(e.connect_tcp()) for _ in range(CROWD)]:
+            sock.settimeout(100)  # A crowd would get 120 s.
+            expect("what a silent connection receives", sock.recv(1), b"")
 
 
 @at_every_node()
