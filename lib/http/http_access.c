@@ -200,12 +200,17 @@ static bool is_embedded_elsewhere(const struct http_req *req)
            !bytes_eq(http_req_header(req, "sec-fetch-dest"), BYTES_LIT("document"));
 }
 
-bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write)
+bool http_origin_is_refused(const struct http_req *req, const char *cors)
 {
+    struct bytes origin = http_req_header(req, "origin");
+
     if (strcmp(cors, HTTP_ORIGINS_NONE) == 0)
         return http_origin_is_foreign(req) || is_embedded_elsewhere(req);
-    return may_write && http_origin_is_other_site(req) &&
-           !cors_allows(cors, http_req_header(req, "origin"));
+    if (origin.data == NULL)
+        return !http_cors_is_open(cors) && is_embedded_elsewhere(req);
+    /* A proxy asks with a preflight for its own pages too, and reads the verdict in the CORS fields. */
+    return !bytes_eq(http_req_method(req), BYTES_LIT("OPTIONS")) &&
+           http_origin_is_other_site(req) && !cors_allows(cors, origin);
 }
 
 void http_refuse_origin(struct http_req *req)

@@ -37,7 +37,7 @@ bool http_origin_differs_from_host(const struct http_req *req);
 bool http_origin_is_other_site(const struct http_req *req);
 /* A browser sends a form's POST or a WebSocket without a preflight, so omitting the CORS fields does not
  * stop a write. The caller checks for DNS rebinding. */
-bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write);
+bool http_origin_is_refused(const struct http_req *req, const char *cors);
 void http_refuse_origin(struct http_req *req); /* answers 403 */
 
 #endif

@@ -122,12 +122,6 @@ static void name_route(struct server_request *r)
 
 /* ---- host and origin ---- */
 
-static bool may_write(const struct server_request *r)
-{
-    return r->protocol == SERVER_WEBSOCKET ||
-           (!server_request_verb_reads(r) && !server_request_verb_is(r, "OPTIONS"));
-}
-
 /* gRPC is exempt: a browser sends its content type only after a preflight, which is plain HTTP. */
 static bool passes_browser_rules(struct server_request *r)
 {
@@ -139,7 +133,7 @@ static bool passes_browser_rules(struct server_request *r)
     if (http_req_tag(r->http) != SERVER_PORT_METRICS &&
         !http_host_is_allowed(r->http, conf->host_whitelist))
         http_refuse_host(r->http);
-    else if (http_origin_is_refused(r->http, conf->cors, may_write(r)))
+    else if (http_origin_is_refused(r->http, conf->cors))
         http_refuse_origin(r->http);
     /* A proxy's preflight (json_check.c) has an Origin too, and a preflight reveals no data. */
     else if (!http_cors_is_open(conf->cors) && !server_request_verb_is(r, "OPTIONS") &&

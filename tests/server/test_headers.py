@@ -52,14 +52,17 @@ def test_empty_cors_refuses_foreign_origins(node, e):
 
 
 @at_every_node()
-def test_cors_list_refuses_writes_of_other_origins(node, e):
+def test_cors_list_refuses_other_origins(node, e):
     for origin in "http://evil.example", "null", GOOD_ORIGIN + "0":
         page = {"Origin": origin, "Sec-Fetch-Site": "cross-site"}
         for data in (http_request("POST", "/v2/keys/unlisted", b"value=1", page), wire.websocket_request("/v3/watch", page),
                      http_request("POST", "/v3/kv/put", get_json(e, "unlisted"), page),
                      http_request("POST", "/v3/watch", b"", page), http_request("POST", "/conclave/logout", b"", page)):
             expect(data.split(b"\r")[0].decode(), http_exchange(e, data)[0], 403)
-        expect("a GET", http_call(e, "GET", "/version", b"", page)[0], 200)
+        expect("a GET", http_call(e, "GET", "/version", b"", page)[0], 403)
+    for page, status in (({"Sec-Fetch-Dest": "script"}, 403), ({"Sec-Fetch-Dest": "document"}, 200),
+                         ({"Sec-Fetch-Dest": "empty", "Origin": GOOD_ORIGIN}, 200)):
+        expect(f"a GET with {page}", http_call(e, "GET", "/version", b"", page | {"Sec-Fetch-Site": "cross-site"})[0], status)
     expect("the v3 key exists", b'"kvs"' in http_call(e, "POST", "/v3/kv/range", get_json(e, "unlisted"))[2], False)
     expect("the v2 key", http_call(member_of(node).endpoint, "GET", "/v2/keys/unlisted")[0], 404)
     front = {"Origin": "https://front.example"}

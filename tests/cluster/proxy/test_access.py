@@ -152,10 +152,9 @@ def test_dns_rebinding(target):
                         sock.sendall(websocket_request("/v3/watch", {"Host": "any", "Origin": "http://any", **agent}))
                         if status == 101 or node is not proxy or of_proxy != every:  # Otherwise only the stream is refused.
                             expect(f"a WebSocket with {agent}, member {of_member}, proxy {of_proxy}", int(sock.recv(4096).split()[1]), status)
-                if not of_member:
-                    embedded = {"Sec-Fetch-Mode": "no-cors", "Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "script"}
-                    expect_status(node, embedded, 403, reads)
-                    expect_status(node, embedded | {"Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"}, 200, reads)
+                embedded = {"Sec-Fetch-Mode": "no-cors", "Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "script"}
+                expect_status(node, embedded, 403, reads)
+                expect_status(node, embedded | {"Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"}, 200, reads)
                 if listed not in (of_member, of_proxy):
                     continue
                 for page in {"Host": "rebound"}, {"X-Forwarded-Host": "rebound"}:
