@@ -215,6 +215,21 @@ static int check_draft(void *user, const char *path)
 
 /* ---- the result ---- */
 
+static bool is_member(const struct settings *settings)
+{
+    return !settings->is_outside || settings->awaited != NULL;
+}
+
+/* On a host that was a member before, the state of the timer is the operator's choice. */
+static bool was_no_member(const struct draft *d)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(settings_fini) struct settings old = {0};
+
+    return !d->file.exists ||
+           (load(d->setup, d->setup->output, &old, &error) == 0 && !is_member(&old));
+}
+
 /* The configuration stands without the timer, as on a host without systemd. */
 static void enable_backups(void)
 {
@@ -273,15 +288,17 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
     struct config_file file = {.path = s->output, .check = check_draft, .user = d};
     CLEANUP(freep) char *why = NULL, *copy = NULL;
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    bool is_first;
 
     if (setup_file_make(s, &d->file, &why) < 0)
         return admin_fail("%s", why);
+    is_first = was_no_member(d);
     file.text = d->file.text;
     file.with_copy = d->file.exists;
     if ((d->file.is_changed ? config_file_install(&file, &copy) : check_draft(d, s->output)) < 0)
         return -1;
     admin_changed(d->file.is_changed);
-    if (s->state_dir != NULL && (!d->settings.is_outside || d->settings.awaited != NULL))
+    if (is_first && s->state_dir != NULL && is_member(&d->settings))
         enable_backups();
     if (copy != NULL)
         buf_appendf(&out, "The old file is kept as %s.\n", copy);

@@ -118,11 +118,11 @@ def opens_nothing_unasked():
 
 
 def enables_backups():
-    """On members only, and once."""
+    """On members only, and once: this timer is always disabled again."""
     ip("route add 10.0.0.2 dev lo")  # Without a route, this host might still be waiting for that address.
     for folder in "etc/conclave", "bin":
         os.makedirs(folder)
-    Path("bin/systemctl").write_text('#!/bin/sh\ncase $1 in show) [ ! -e calls ] || echo enabled;; *) echo "$*" >>calls;; esac\n')
+    Path("bin/systemctl").write_text('#!/bin/sh\ncase $1 in show) echo disabled;; *) echo "$*" >>calls;; esac\n')
     Path("bin/systemctl").chmod(0o755)
     enabling = ["enable --now conclave-backup.timer"]
     for host, calls, changed in ("10.0.0.2", [], True), ("10.0.0.1", enabling, True), ("10.0.0.1", enabling, False):
