@@ -8,8 +8,6 @@
 /* Where a new cluster's file differs from etcd's defaults. */
 #define CONFIG_RETENTION "24h"
 #define CONFIG_DEFAULTS                                                                            \
-    "# Web pages of other origins may not use the store.\n"                                        \
-    "cors: []\n"                                                                                   \
     "# Keep a day of history, or less when the quota nears.\n"                                     \
     "auto-compaction-retention: " CONFIG_RETENTION "\n"                                            \
     "quota-auto-compaction: true\n"

@@ -324,9 +324,6 @@ static int edit_for_secured(const struct secure_host *h, char **text)
     if (remove_replaced(text) < 0 || keep_loopback_listeners(h, text) < 0 ||
         make_proxy_plain(h, text) < 0)
         return -1;
-    /* Web pages must not gain access through the new local proxy. */
-    if (had_no_proxy && !admin_setting_is_given(s, "cors") && yaml_edit(text, "cors", "[]") < 0)
-        return -1;
     /* Hosts that join get the certificate authority's name, and a standby needs the members' one. */
     if (trust_host_read(h->trust_dir, &enrolled, &error) == 0 &&
         (had_no_proxy || strcmp(enrolled.cluster, admin_setting(s, "cluster-name")) != 0) &&

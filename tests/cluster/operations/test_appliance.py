@@ -180,6 +180,7 @@ def test_setup_and_check_config(target):
             text = f.read()
             if not text.endswith("auto-compaction-retention: 24h\nquota-auto-compaction: true\n"):
                 raise Failure(f"setup does not bound the history: {text}")
+            expect("setup repeats the default of cors", "cors" in text, False)
             f.truncate(text.index("# Keep a day"))
         must(0, "keeps all history", *setup, "--encrypt=false", "127.0.0.2", "127.0.0.1", "127.0.0.3")
         must(0, "gets no compaction", *setup, "--force", "--join", "127.0.0.2", "127.0.0.1", "127.0.0.3")
