@@ -373,7 +373,7 @@ def rolled_back(target, keeps_id, with_auth):
         if with_auth:
             ask(proxy, "/v2/keys/other?value=1", "PUT")
             enable_auth(proxy)
-            ROOT.must(member, "DELETE", "auth/roles/guest")  # The v2 wait is anonymous.
+            ROOT.must(member, "DELETE", "auth/roles/conclave-closed")  # The v2 wait is anonymous.
         if keeps_id:
             member.stop()
             shutil.copytree(member.data_dir, backup, ignore=shutil.ignore_patterns("*.sock"))
