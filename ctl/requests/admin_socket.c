@@ -10,6 +10,7 @@
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 #include "lib/survey/facts.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 char *admin_socket_url(void)
@@ -21,19 +22,24 @@ char *admin_socket_url(void)
     return access(url + strlen("unix://"), W_OK) == 0 ? TAKE(url) : NULL;
 }
 
+enum verdict { NO, YES, NOT_YET };
+
+enum { PAUSE_US = 100 * 1000 };
+
 /* The short timeout, because a member that hangs delays a command that does not need it. */
-static bool serves_with_logins(const struct ctl *c, const char *socket)
+static enum verdict requires_logins(const struct ctl *c, const char *socket)
 {
     const struct request_args args = {
         .url = socket, .path = FACTS_PATH, .timeout_ms = loop_ms_from_ns(c->dial_ns)};
     CLEANUP(reply_fini) struct reply r = {0};
 
-    return request_send(&args, &r) && fact_is(&(struct facts){.page = r.text}, M_AUTH_ENABLED) &&
-           fact_is(&(struct facts){.page = r.text}, M_HAS_LEADER);
+    if (!request_send(&args, &r) || !fact_is(&(struct facts){.page = r.text}, M_HAS_LEADER))
+        return NOT_YET;
+    return fact_is(&(struct facts){.page = r.text}, M_AUTH_ENABLED) ? YES : NO;
 }
 
 /* A member responds to this with 405. A read-only or namespaced proxy on the way responds with 501. */
-static bool is_unrestricted(const struct ctl *c, const char *endpoint)
+static enum verdict is_unrestricted(const struct ctl *c, const char *endpoint)
 {
     const struct request_args args = {.url = endpoint,
                                       .method = "POST",
@@ -42,7 +48,7 @@ static bool is_unrestricted(const struct ctl *c, const char *endpoint)
     CLEANUP(reply_fini) struct reply r = {0};
 
     (void)request_send(&args, &r);
-    return r.status == 405;
+    return r.status == 405 ? YES : r.status == 0 || r.status > 501 ? NOT_YET : NO;
 }
 
 struct greeting {
@@ -92,13 +98,28 @@ static struct marks ask_marks(const struct ctl *c, char *endpoint)
     return g.marks;
 }
 
-bool admin_socket_replaces(struct ctl *c, char *socket, char *endpoint)
+static enum verdict judge(const struct ctl *c, char *socket, char *endpoint)
 {
+    enum verdict verdict = requires_logins(c, socket);
     struct marks own, other;
 
-    if (!serves_with_logins(c, socket) || !is_unrestricted(c, endpoint))
-        return false;
+    if (verdict != YES || (verdict = is_unrestricted(c, endpoint)) != YES)
+        return verdict;
     own = ask_marks(c, socket);
     other = ask_marks(c, endpoint);
-    return marks_overlap(&own, &other);
+    if (!marks_are_known(&own) || !marks_are_known(&other))
+        return NOT_YET;
+    return marks_overlap(&own, &other) ? YES : NO;
+}
+
+/* A script may just have restarted the member or the proxy. */
+bool admin_socket_replaces(struct ctl *c, char *socket, char *endpoint)
+{
+    int64_t began_ns = clock_ns(CLOCK_MONOTONIC);
+    enum verdict verdict;
+
+    while ((verdict = judge(c, socket, endpoint)) == NOT_YET &&
+           (uint64_t)(clock_ns(CLOCK_MONOTONIC) - began_ns) < c->dial_ns)
+        usleep(PAUSE_US);
+    return verdict == YES;
 }

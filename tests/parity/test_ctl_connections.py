@@ -5,9 +5,10 @@ import os
 import socket
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.examples.support import Site
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Cluster, expect, hold, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster as PlainCluster
 from tests.lib.ports import free_port
@@ -46,6 +47,11 @@ def test_root_needs_no_login_on_a_members_host():
             for choice in ("--endpoints=127.0.0.1:2379", "--admin=false"):
                 refused(plain(choice, "get", "k"), 1, "user name is empty")
             refused(plain("--user=nobody:wrong", "get", "k"), 2, "authentication failed")
+        with ThreadPoolExecutor() as pool:
+            early = pool.submit(plain, "put", "k", "v")
+            hold("the command finds no proxy at first", 0.5)
+            with default_endpoint(cluster, "late", "--proxy=on"):
+                expect("a put while the proxy starts", early.result().stdout, b"OK\n")
         with default_endpoint(cluster, "reader", "--proxy=readonly"):
             refused(plain("put", "k", "wrong"), 1, "read-only")
         with default_endpoint(cluster, "tenant", "--proxy=on", "--proxy-namespace=tenant/"):
