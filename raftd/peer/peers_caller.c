@@ -214,6 +214,11 @@ static int take_members_request(struct caller *c, struct bytes in)
         return in.len < HTTP_HEAD_BYTES_MAX
                    ? 0
                    : refuse(c, "HTTP headers too large", &c->peers->totals.malformed);
+    /* Under a rebound DNS name, a web page could read the response. lib/http/http_access.c says
+     * why these fields give a browser away. */
+    if (header_value(head, "\norigin:").len != 0 ||
+        header_value(head, "\naccept-language:").len != 0 || strstr(head, "Gecko") != NULL)
+        return refuse(c, "it is a web browser", &c->peers->totals.malformed);
     if (offer.len != 0 && !has_role(c, TLS_PEER_STANDBY))
         refusal = xstrdup("its certificate is a proxy's, not a standby's");
     else if (offer.len != 0)

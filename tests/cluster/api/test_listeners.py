@@ -18,12 +18,12 @@ from tests.lib.ports import free_port
 WAIT_S = 30
 
 
-def status(host, port, path="/health", context=None):
+def status(host, port, path="/health", context=None, headers=None):
     """The HTTP status, or None without a response."""
     c = (http.client.HTTPSConnection(host, port, timeout=WAIT_S, context=context) if context else
          http.client.HTTPConnection(host, port, timeout=WAIT_S))
     with contextlib.closing(c), contextlib.suppress(OSError, http.client.HTTPException):
-        c.request("GET", path)
+        c.request("GET", path, headers=headers or {})
         return c.getresponse().status
     return None
 
@@ -34,6 +34,15 @@ def has_ipv6():
     except OSError:
         return False
     return True
+
+
+@options(not_on_etcd="it serves web pages there")
+def test_peer_port_serves_no_web_page(target):
+    with Cluster(target, 1).start() as cluster:
+        port = cluster.members[0].peer_port
+        expect("a program", status("127.0.0.1", port, "/members", headers={"Host": "any.test"}), 200)
+        for field in {"Origin": "http://other.test"}, {"Accept-Language": "en"}, {"User-Agent": "Mozilla/5.0 (like Gecko)"}:
+            expect(f"a page with {field}", status("127.0.0.1", port, "/members", headers={"Host": "rebound.test"} | field), None)
 
 
 def test_any_address_accepts_both_families(target):
