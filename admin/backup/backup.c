@@ -61,7 +61,7 @@ static int check_outlives_pod(const char *dir)
 }
 
 /* The unit has its own /tmp and cannot write to the others. */
-static int check_directory(const struct managed *m, const char *dir)
+static int check_directory(const struct managed *m, const char *dir, bool may_be_local)
 {
     static const char *const hidden[] = {"/tmp/",
                                          "/var/tmp/",
@@ -91,10 +91,15 @@ static int check_directory(const struct managed *m, const char *dir)
                 hidden[i]);
     while (stat(path, &st) < 0 && strrchr(path, '/') != path)
         *strrchr(path, '/') = '\0';
-    if (stat(path, &st) == 0 && stat(m->data_dir, &local) == 0 && st.st_dev == local.st_dev)
-        admin_warn(
-            "%s is on the same file system as the member's data, so these backups do not leave the host",
+    if (stat(path, &st) < 0 || stat(m->data_dir, &local) < 0 || st.st_dev != local.st_dev)
+        return 0;
+    if (!may_be_local && *admin_path("") == '\0' && !in_pod())
+        return admin_fail(
+            "%s is on the same file system as the member's data, so the backups would be lost with the host. Mount a shared directory there, or add --allow-local. Nothing was changed",
             dir);
+    admin_warn(
+        "%s is on the same file system as the member's data, so these backups do not leave the host",
+        dir);
     return 0;
 }
 
@@ -110,7 +115,10 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
         return 0;
     for (size_t len = strlen(location); len > strlen("s3://") && location[len - 1] == '/'; len--)
         location[len - 1] = '\0';
-    if (!access_is_bucket(location) && check_directory(m, location) < 0)
+    if (!access_is_bucket(location) &&
+        check_directory(m, location,
+                        ctl_args_bool(args, "allow-local") ||
+                            strcmp(draft_read(settings).location, location) == 0) < 0)
         return -1;
     if (strcmp(draft_read(settings).location, location) != 0) {
         draft_unset(settings, DRAFT_CONTINUES);
@@ -531,6 +539,8 @@ static const struct ctl_flag flags[] = {
     FLAG("encrypt-to", LINES, "",
          "encrypt to this age or SSH public key, and also back up the CA; may be repeated"),
     FLAG("no-encryption", BOOL, "false", "store the backups unencrypted, and without the CA"),
+    FLAG("allow-local", BOOL, "false",
+         "accept a directory on the file system of the member's data"),
     FLAG("keep", INT, "7", "the number of backups to keep, each with the archive after it"),
     FLAG("interval", STRING, "24h", "the time between backups"),
     FLAG("compress", BOOL, "true", "compress with zstd; on unless =false"),
