@@ -44,7 +44,7 @@ static const char *advise_on_quorum(const struct checkup *d)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)
         return START
-            "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full.";
+            "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full. Only if the data of a majority is lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
     if (survey_majority_may_work(d->survey))
         return START
             "They may be working while this host is cut off, so run `conclave status` there, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
@@ -176,6 +176,8 @@ static void check_redundancy(struct checkup *d)
     else if (fact_at(s->replicated, M_ALARMS, "type=\"CORRUPT\"") != 0) /* or unknown */
         f->advice =
             "Bring the missing members back. Under a CORRUPT alarm, replace none yet: a missing one may have the right data.";
+    else if (!s->has_quorum) /* A replacement needs one. */
+        f->advice = advise_on_quorum(d);
 }
 
 /* A learner is a step on the way to a voter. The member list does not say since when it is one. */
