@@ -64,8 +64,10 @@ int token_uses_check(const struct trustd *t, struct request *r)
 
     if (limit == 0 || count(t, token, r->caller, false) < limit)
         return 0;
-    return trust_fail(&r->error, TRUST_DENIED, "the token %s is used up: it admits %zu host%s",
-                      token, limit, limit == 1 ? "" : "s");
+    return trust_fail(
+        &r->error, TRUST_DENIED,
+        "the token %s is used up: it admits %zu host%s. Create another one on a member", token,
+        limit, limit == 1 ? "" : "s");
 }
 
 static int fail_crowded(struct request *r)
