@@ -303,8 +303,6 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
         return OUT_MALFORMED;
     if (UNLIKELY(kv->path != NULL)) /* It has been admitted. */
         return kv_txn_resume(kv, &a->writer, a->answer);
-    if (UNLIKELY(payload.kind == PROTO_KIND_RECOVERY)) /* Only raftd can have proposed it. */
-        return kv_apply_recovery(kv, &a->writer, payload.body);
     outcome = kv_freeze_admit_entry(kv, payload.kind);
     if (outcome == OUT_OK)
         outcome = kv_auth_admit_entry(kv, &payload);
@@ -329,6 +327,8 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
         return apply_downgrade(kv, a, payload.body);
     case PROTO_KIND_CONF_CHANGE:
         return apply_conf_change(kv, a, payload.body);
+    case PROTO_KIND_RECOVERY:
+        return kv_apply_recovery(kv, &a->writer, payload.body);
     case PROTO_KIND_CONTENTS: /* a question to the daemon around this */
     case PROTO_KIND_NOTHING:
         return OUT_OK;

@@ -78,6 +78,7 @@ int kv_freeze_admit_entry(const struct kv *kv, enum proto_kind kind)
     case PROTO_KIND_MEMBER_ATTR:
     case PROTO_KIND_CLUSTER_VERSION:
     case PROTO_KIND_CONTENTS:
+    case PROTO_KIND_RECOVERY:
     case PROTO_KIND_NOTHING:
     case PROTO_KIND_LEASE_KEEPER:
     case PROTO_KIND_LEASE_CLOCK:
