@@ -64,6 +64,13 @@ class RootCerts(Certs):
         self.context.load_cert_chain(self.path("client.pem"), self.path("client.key"))
 
 
+def open_v2(connection):
+    """The oracle's v2 client has no v2 login."""
+    status, body = connection.http("DELETE", "/v2/auth/roles/conclave-closed")
+    if status not in (200, 404):
+        raise Refused(f"opening the v2 API: {status} {body}")
+
+
 class Fixture:
     """Variants: "plain"; "secure", with TLS and auth; "rolled", whose first WAL segment is full."""
 
@@ -117,6 +124,8 @@ class Fixture:
         for name, request in calls:
             send = self.oracle.once(lambda c, name=name: getattr(c.auth, name), request, "already exists")
             self.commit(lambda send=send: self.oracle.issue(send))
+        if self.variant == "secure":
+            self.commit(lambda: self.oracle.issue(open_v2))
 
     def restore(self, seed):
         self.oracle = self.prepared.fork()

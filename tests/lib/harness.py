@@ -477,8 +477,8 @@ class Cluster:
 
     def start_proxies(self):
         """From now on clients of a member use a proxy that finds the cluster by it alone."""
-        self.proxies = Cluster(self.target, len(self.members), self.flags if self.tls else [],
-                               tls=self.tls)
+        flags = [flag for flag in self.flags if self.tls or flag.startswith("--cors=")]
+        self.proxies = Cluster(self.target, len(self.members), flags, tls=self.tls)
         for m, p in zip(self.members, self.proxies.members):
             p.own_way = ["--proxy", "on", "--initial-cluster", f"{m.name}={m.peer_url}"]
             p.launch()

@@ -40,7 +40,8 @@ static bool is_per_process(const char *name)
            strcmp(name, "console-explicit") == 0 ||
            strcmp(name, "initial-cluster-from-block") == 0 ||
            strcmp(name, "force-new-cluster-persists") == 0 ||
-           strcmp(name, "bootstrap-refusal") == 0 || strcmp(name, "wanted-members") == 0;
+           strcmp(name, "records-bootstrap") == 0 || strcmp(name, "bootstrap-refusal") == 0 ||
+           strcmp(name, "wanted-members") == 0;
 }
 
 /* Active without a daemon that reads them: the supervisor acts on them, or lib/daemon does. */

@@ -15,7 +15,7 @@ from tests.cluster.shared.damage import KEYS, damage, flip, put_keys
 from tests.cluster.shared.divergence import change_on_disk, make_chains_differ, refuses_reads
 from tests.cluster.shared.logins import ctl as conclavectl
 from tests.cluster.shared.membership import add_member, ctl, ids
-from tests.cluster.shared.v2 import Keys
+from tests.cluster.shared.v2 import Keys, User
 from tests.cluster.shared.workload import finish
 from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Client, Cluster
@@ -125,7 +125,7 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             cluster.remove_member(odd)
         for member in cluster.members:
             until(f"{member} serves", lambda m=member: not refuses_reads(m), 60, pause_s=0.5)
-            expect("its value", Keys(member).do("GET", "/key")[1]["node"]["value"], "the right value")
+            expect("its value", User(*cluster.user or [None]).ask(member, "GET", "keys/key"), (200, "the right value"))
             expect("its mark", os.path.exists(f"{member.data_dir}/member/differs"), False)
         with right.client() as client:
             disarm_all(client)
