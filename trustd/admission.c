@@ -272,12 +272,12 @@ static int check_secured(const struct trustd *t, struct request *r)
         r->in.join.role_name);
 }
 
-/* A host asks before it replaces another, because `join` removes that one. */
+/* A host asks before it replaces another, because `join` removes that one, and if it has JWT keys. */
 int op_terms(struct trustd *t, struct request *r)
 {
     struct trust_terms terms = {.client_port = t->self.client_port, .peer_port = t->self.peer_port};
 
-    if (cluster_issues_jwts(t, &terms.issues_jwts, &r->error) < 0 || op_join_check(t, r) < 0)
+    if (cluster_jwt_terms(t, &terms, &r->error) < 0 || op_join_check(t, r) < 0)
         return -1;
     respond_terms(r->out, &terms);
     return 0;

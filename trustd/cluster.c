@@ -2,6 +2,7 @@
 #include <glob.h>
 #include <inttypes.h>
 #include <libgen.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <unistd.h>
@@ -138,9 +139,9 @@ int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *
     return r;
 }
 
-int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e)
+int cluster_jwt_terms(struct trustd *t, struct trust_terms *ret, struct trust_error *e)
 {
-    CLEANUP(freep) char *url = xasprintf("unix://%s", t->admin_socket), *kind = NULL;
+    CLEANUP(freep) char *url = xasprintf("unix://%s", t->admin_socket), *kind = NULL, *key = NULL;
     CLEANUP(reply_fini) struct reply reply = {0};
 
     trustd_pause(t);
@@ -152,7 +153,9 @@ int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e)
         return -1;
     if (kind == NULL)
         return trust_fail(e, TRUST_BUSY, "the member %s does not show its settings", t->self.name);
-    *ret = strcmp(kind, "jwt") == 0;
+    ret->issues_jwts = strcmp(kind, "jwt") == 0;
+    key = setting_info_find(reply.text, SETTING_INFO_JWT_KEY);
+    snprintf(ret->jwt_key, sizeof(ret->jwt_key), "%s", key != NULL ? key : "");
     return 0;
 }
 

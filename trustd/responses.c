@@ -89,8 +89,9 @@ void respond_ca(json_t *out, const struct ca_response *ca)
 void respond_terms(json_t *out, const struct trust_terms *terms)
 {
     json_object_update_new(out,
-                           json_pack("{sb si si}", "issues_jwts", terms->issues_jwts, "client_port",
-                                     (int)terms->client_port, "peer_port", (int)terms->peer_port));
+                           json_pack("{sb ss si si}", "issues_jwts", terms->issues_jwts, "jwt_key",
+                                     terms->jwt_key, "client_port", (int)terms->client_port,
+                                     "peer_port", (int)terms->peer_port));
 }
 
 static json_t *describe_member(const struct raft_member *m)

@@ -287,8 +287,8 @@ const struct raft_member *cluster_member_of(const struct trustd *t, struct host_
 MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
 /* The local member's /conclave/view. Waits. */
 int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *e);
-/* *ret says whether the local member's auth tokens are JWTs. Waits. */
-MUST_CHECK int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e);
+/* Fills in what the local member shows about JWTs. Waits. */
+MUST_CHECK int cluster_jwt_terms(struct trustd *t, struct trust_terms *ret, struct trust_error *e);
 /* *ret says whether the local member is connected to the one with this name. Fails with TRUST_BUSY
  * if it does not tell. Waits. */
 MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);

@@ -25,6 +25,7 @@
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/fs/tree.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* A token whose members do not respond at all is usually wrong, so that wait is short by default. */
@@ -372,6 +373,20 @@ static int check_and_replace(struct join *j, const char *dir, const struct trust
                : ask_token_members(j, dir, args, TRUST_OK);
 }
 
+/* Enrolling counts as a use of the token, and reserves the name and the address. */
+static int compare_jwt_key(struct join *j, const char *dir, const struct trust_enroll_args *args)
+{
+    struct trust_enroll_args question = *args;
+    struct trust_terms terms = {0};
+
+    if (j->has_current_data || !starts_with(managed_auth_token(&j->m), "jwt"))
+        return 0;
+    question.terms = &terms;
+    return ask_token_members(j, dir, &question, TRUST_OK) < 0
+               ? -1
+               : shared_settings_check_jwt_key(&j->m, terms.jwt_key);
+}
+
 static int enroll(struct join *j, const char *dir)
 {
     const struct trust_enroll_args enroll = {
@@ -387,6 +402,8 @@ static int enroll(struct join *j, const char *dir)
                    enroll.address != NULL ? " at " : "", j->m.self.address);
     if (enroll.replace != NULL && trust_role_serves(j->token.role))
         return check_and_replace(j, dir, &enroll);
+    if (trust_role_serves(j->token.role) && compare_jwt_key(j, dir, &enroll) < 0)
+        return -1;
     return ask_token_members(j, dir, &enroll, TRUST_OK);
 }
 

@@ -96,6 +96,26 @@ static int check_tokens(const struct managed *m, bool needs_keys)
         "again with --auth-token, whose value is the setting auth-token of the members");
 }
 
+int shared_settings_check_jwt_key(const struct managed *m, const char *theirs)
+{
+    CLEANUP(freep) char *why = NULL, *own = NULL;
+    struct auth_jwt *jwt = NULL;
+
+    if (theirs == NULL || *theirs == '\0')
+        return 0;
+    if (auth_token_parse(managed_auth_token(m), &jwt, &why) < 0)
+        return admin_fail("%s", why);
+    own = xstrdup(jwt != NULL ? auth_jwt_fingerprint(jwt) : "none");
+    auth_jwt_unref(jwt);
+    if (strcmp(own, theirs) == 0)
+        return 0;
+    return admin_fail(
+        "this host's JWT key (%s) is not that of the members (%s), so they would refuse each "
+        "other's tokens. Copy the key files from a member, and run this command again with "
+        "--auth-token and the members' sign-method",
+        own, theirs);
+}
+
 /* This command reads the file as root, and outside the unit's sandbox. */
 static int check_key_file(const char *path)
 {
@@ -158,14 +178,15 @@ int shared_settings_check_terms(const struct managed *m, const struct trust_term
 {
     if (!terms->is_known)
         return 0;
-    return check_tokens(m, terms->issues_jwts) < 0
+    return check_tokens(m, terms->issues_jwts) < 0 ||
+                   shared_settings_check_jwt_key(m, terms->jwt_key) < 0
                ? -1
                : managed_check_member_ports(m, terms->client_port, terms->peer_port);
 }
 
 int shared_settings_take(const struct managed *m, bool keeps_copy)
 {
-    CLEANUP(freep) char *metrics = ask_members(m->trust_dir), *text = NULL;
+    CLEANUP(freep) char *metrics = ask_members(m->trust_dir), *text = NULL, *key = NULL;
 
     if (metrics == NULL) {
         admin_warn("no member has shown its settings. Those for compaction and the quota affect "
@@ -185,5 +206,7 @@ int shared_settings_take(const struct managed *m, bool keeps_copy)
     }
     if (admin_config_replace(text, keeps_copy) < 0)
         return -1;
-    return check_tokens(m, issues_jwts(metrics));
+    /* The member that told the terms may have been of release 0.4.0. */
+    key = setting_info_find(metrics, SETTING_INFO_JWT_KEY);
+    return check_tokens(m, issues_jwts(metrics)) < 0 ? -1 : shared_settings_check_jwt_key(m, key);
 }

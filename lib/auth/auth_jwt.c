@@ -2,8 +2,10 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <jansson.h>
 #include <openssl/bio.h>
+#include <openssl/core_names.h>
 #include <openssl/crypto.h>
 #include <openssl/ec.h>
 #include <openssl/evp.h>
@@ -52,7 +54,7 @@ struct auth_jwt {
     EVP_PKEY *private_key; /* NULL: verifies only */
     EVP_PKEY *public_key;  /* or the private one */
     struct buf secret;     /* FAMILY_HMAC */
-    char *warning;
+    char *warning, *fingerprint;
     uint64_t ttl_s;
     unsigned int refs;
 };
@@ -273,6 +275,27 @@ static bool parse_options(const char *text, struct options *ret, char **ret_erro
     return true;
 }
 
+/* Digests a number of the key, because one key has several encodings. */
+static char *make_fingerprint(const struct auth_jwt *j)
+{
+    const EVP_PKEY *key = j->public_key != NULL ? j->public_key : j->private_key;
+    enum family family = j->algorithm->family;
+    const char *name = family == FAMILY_EC ? OSSL_PKEY_PARAM_EC_PUB_X : OSSL_PKEY_PARAM_RSA_N;
+    uint8_t raw[SIGNATURE_BYTES_MAX];
+    size_t len = sizeof(raw);
+    BIGNUM *number = NULL;
+    bool done;
+
+    if (family == FAMILY_HMAC)
+        return xstrdup(j->algorithm->name);
+    done = family == FAMILY_ED ? EVP_PKEY_get_raw_public_key(key, raw, &len) == 1
+                               : EVP_PKEY_get_bn_param(key, name, &number) == 1 &&
+                                     BN_bn2binpad(number, raw, (int)len) > 0;
+    BN_free(number);
+    return xasprintf("%s:%016" PRIx64, j->algorithm->name,
+                     done ? sha256_u64(bytes_of(raw, len)) : 0);
+}
+
 static bool apply_options(struct auth_jwt *j, const struct options *o, char **ret_error)
 {
     uint64_t ttl_ns = (uint64_t)TTL_S_DEFAULT * 1000000000;
@@ -301,6 +324,7 @@ static bool apply_options(struct auth_jwt *j, const struct options *o, char **re
                                                           : "priv-key=FILE or pub-key=FILE");
         return false;
     }
+    j->fingerprint = make_fingerprint(j);
     /* etcd does not start with these, but a member that has started with them must start again. */
     if (j->private_key != NULL && j->public_key != NULL &&
         EVP_PKEY_eq(j->private_key, j->public_key) != 1)
@@ -366,6 +390,7 @@ void auth_jwt_unref(struct auth_jwt *j)
     EVP_PKEY_free(j->public_key);
     buf_fini_secret(&j->secret);
     free(j->warning);
+    free(j->fingerprint);
     free(j);
 }
 
@@ -377,6 +402,11 @@ bool auth_jwt_can_sign(const struct auth_jwt *j)
 const char *auth_jwt_warning(const struct auth_jwt *j)
 {
     return j->warning;
+}
+
+const char *auth_jwt_fingerprint(const struct auth_jwt *j)
+{
+    return j->fingerprint;
 }
 
 uint64_t auth_jwt_ttl_s(const struct auth_jwt *j)

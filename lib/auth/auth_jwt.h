@@ -41,6 +41,9 @@ void auth_jwt_unref(struct auth_jwt *j);
 bool auth_jwt_can_sign(const struct auth_jwt *j); /* false: only a public key was given */
 /* What is wrong with keys that load nevertheless; NULL: nothing. It lives as long as j. */
 const char *auth_jwt_warning(const struct auth_jwt *j);
+/* The sign-method and a digest of the public key, for anybody to see. HMAC has only the method,
+ * because a digest would let its reader test guesses of the secret. It lives as long as j. */
+const char *auth_jwt_fingerprint(const struct auth_jwt *j);
 uint64_t auth_jwt_ttl_s(const struct auth_jwt *j);
 /* The password_id for a password's hash. It reveals nothing, because the hash's salt stays secret. */
 uint64_t auth_jwt_password_id(struct bytes hash);

@@ -8,6 +8,9 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
+/* Not a flag: the fingerprint of the key that auth-token names (lib/auth/auth_jwt.h). */
+#define SETTING_INFO_JWT_KEY "jwt-key"
+
 static inline void setting_info_family(struct buf *b, const char *family)
 {
     metrics_family(

@@ -1,6 +1,7 @@
 /* How a host gets its first certificate, exchanges it for another role's, and gives it up. */
 #include "lib/trust/host.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 #include "lib/offsite/authority.h"
@@ -249,6 +250,7 @@ static int enroll_at(const char *dir, const char *address, const char *key,
                                  .issues_jwts = field_flag(bundle, "issues_jwts"),
                                  .client_port = (unsigned int)field_number(bundle, "client_port"),
                                  .peer_port = (unsigned int)field_number(bundle, "peer_port")};
+        snprintf(a->terms->jwt_key, sizeof(a->terms->jwt_key), "%s", field_text(bundle, "jwt_key"));
         return 0;
     }
     /* The proxy would be given the host's key meanwhile. */

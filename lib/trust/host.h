@@ -57,6 +57,7 @@ int trust_create(const char *dir, const struct trust_create_args *args, struct t
 struct trust_terms {
     bool is_known; /* Release 0.3.0 and earlier ones do not say. */
     bool issues_jwts;
+    char jwt_key[32]; /* its fingerprint; "": none, or release 0.4.0 */
     unsigned int client_port, peer_port;
 };
 

@@ -430,6 +430,11 @@ void stored_auth_before_apply(struct stored_auth *auth)
     token_service_before_apply(auth->simple);
 }
 
+const char *stored_auth_jwt_key(const struct stored_auth *auth)
+{
+    return auth->jwt != NULL ? auth_jwt_fingerprint(auth->jwt) : NULL;
+}
+
 struct token_service *stored_auth_tokens(const struct stored_auth *auth)
 {
     return auth->simple;

@@ -41,6 +41,8 @@ void stored_auth_free(struct stored_auth *auth);
 /* Reads the settings and the keys for JWTs. A failure is fatal and returns -EINVAL. */
 int stored_auth_configure(struct stored_auth *auth);
 uint64_t stored_auth_token_ttl_ms(const struct stored_auth *auth);
+/* See auth_jwt_fingerprint. NULL: simple tokens. */
+const char *stored_auth_jwt_key(const struct stored_auth *auth);
 struct token_service *stored_auth_tokens(const struct stored_auth *auth);
 
 /* Whether the read shows a simple token whose entry this member has not executed yet. */

@@ -182,7 +182,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         stored_status_encode(reads->args.status, out);
         return 0;
     case PROTO_READ_METRICS:
-        stored_status_metrics(reads->args.status, count_active(reads), out);
+        stored_status_metrics(reads->args.status, count_active(reads),
+                              stored_auth_jwt_key(reads->args.auth), out);
         stored_auth_metrics(reads->args.auth, out);
         stored_turn_metrics(reads->args.turn, out);
         metrics_u64(out, "conclave_stored_responses_without_credit", "gauge",

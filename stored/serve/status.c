@@ -78,7 +78,7 @@ static void put_engine(struct stored_status *status, struct buf *b)
         (double)engine.job_wait_ns / 1e9);
 }
 
-static void put_settings(const struct stored_conf *c, struct buf *b)
+static void put_settings(const struct stored_conf *c, const char *jwt_key, struct buf *b)
 {
     static const char family[] = "conclave_stored_setting_info";
     uint64_t quota = stored_conf_quota_bytes(c);
@@ -90,9 +90,12 @@ static void put_settings(const struct stored_conf *c, struct buf *b)
     setting_info(b, family, "quota-auto-compaction", c->quota_auto_compaction ? "true" : "false");
     /* The rest of the value has the paths of keys. */
     setting_info(b, family, "auth-token", "%.*s", (int)strcspn(c->auth_token, ","), c->auth_token);
+    if (jwt_key != NULL)
+        setting_info(b, family, SETTING_INFO_JWT_KEY, "%s", jwt_key);
 }
 
-void stored_status_metrics(struct stored_status *status, uint64_t open_reads, struct buf *b)
+void stored_status_metrics(struct stored_status *status, uint64_t open_reads, const char *jwt_key,
+                           struct buf *b)
 {
     struct stored_defragment_stats defragment = stored_defragment_stats(status->args.defragment);
     struct quota_usage usage = stored_space_usage(status->args.space);
@@ -100,7 +103,7 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
 
     kv_get_stats(kv_of(status), &kv);
     put_engine(status, b);
-    put_settings(status->args.conf, b);
+    put_settings(status->args.conf, jwt_key, b);
     metrics_whole_histogram(b, "etcd_disk_backend_defrag_duration_seconds",
                             "The latency distribution of backend defragmentation.",
                             defragment.rounds);

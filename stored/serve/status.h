@@ -40,7 +40,9 @@ void stored_status_free(struct stored_status *status);
 
 /* Appends a proto_store_status. */
 void stored_status_encode(struct stored_status *status, struct buf *out);
-/* Appends all metric families. `open_reads` is the number of answers being sent in parts. */
-void stored_status_metrics(struct stored_status *status, uint64_t open_reads, struct buf *b);
+/* Appends all metric families. `open_reads` is the number of answers being sent in parts.
+ * `jwt_key` is from stored_auth_jwt_key. */
+void stored_status_metrics(struct stored_status *status, uint64_t open_reads, const char *jwt_key,
+                           struct buf *b);
 
 #endif

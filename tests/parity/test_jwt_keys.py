@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import re
 import tempfile
 
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -48,6 +49,24 @@ def test_a_member_starts_with_a_mismatch_and_warns():
         cluster.flags.append(auth_token(make_pair(f"{cluster.dir}/a")[0], make_pair(f"{cluster.dir}/b")[1]))
         member = cluster.start().members[0]
         until("the log names the mismatch", lambda: MISMATCH in member.log())
+
+
+def test_fingerprints_tell_key_pairs_apart_and_hide_secrets():
+    with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
+        def fingerprints(method, *keys):
+            for member, key in zip(cluster.members, keys):
+                member.flags = [auth_token(key, method=method)]
+            cluster.start()
+            found = [until("the fingerprint", lambda m=m: re.search('name="jwt-key",value="(.*)"', m.http("/metrics")[1]))[1]
+                     for m in cluster.members]
+            cluster.stop()
+            return found
+
+        for method in "RS256", "ES256", "EdDSA":
+            (private, public), (other, _) = (make_pair(f"{cluster.dir}/{name}", method) for name in "ab")
+            a, same, b = fingerprints(method, private, public, other)
+            expect(f"{a} beside {same} and {b}", (a == same, a == b), (True, False))
+        expect("what anybody sees of secrets", fingerprints("HS256", private, private, other), ["HS256"] * 3)
 
 
 def test_a_verify_only_member_names_the_reason_as_etcd_does():

@@ -442,7 +442,7 @@ class Estate:
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port, self.connections, self.removed = free_port(), set(), {}
-        self.auth_token, self.view_fails = "simple", False
+        self.auth_token, self.jwt_key, self.view_fails = "simple", None, False
         self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
@@ -469,7 +469,9 @@ class Estate:
             print(f"logs and data are kept in {self.dir}")
 
     def metrics(self):
-        return f'\nconclave_stored_setting_info{{name="auth-token",value="{self.auth_token}"}} 1\n'
+        settings = {"auth-token": self.auth_token, "jwt-key": self.jwt_key}
+        return "\n" + "".join(f'conclave_stored_setting_info{{name="{name}",value="{value}"}} 1\n'
+                              for name, value in settings.items() if value)
 
     def isolate(self, host):
         """Cuts its trust port off, in both directions."""

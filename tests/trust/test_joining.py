@@ -1,10 +1,13 @@
 """What `conclave join` says when it cannot continue. No unit starts here."""
 
+import hashlib
 import os
 import shutil
 import socket
 import subprocess
 from pathlib import Path
+
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from tests.lib import expect, expect_in, options, released_build
 from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, until
@@ -125,6 +128,30 @@ def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
 def test_jwt_keys_are_checked_before_the_replacement() -> None:
     with Estate() as e:
         replace_with_jwt_keys(e, e.three()[1], "n2")
+
+
+@needs_driver
+def test_another_jwt_key_is_refused_before_any_change() -> None:
+    with Estate() as e:
+        n1, n2, _ = e.three()
+        n2.stop()
+        right = new_public_key()
+        digest = hashlib.sha256(load_pem_public_key(right.encode()).public_numbers().x.to_bytes(2048, "big")).digest()
+        e.auth_token, e.jwt_key = "jwt", f"ES256:{int.from_bytes(digest[:8], 'little'):016x}"
+        with serves(n1, {"/metrics": e.metrics()}):
+            for name, flags in ("new", []), ("n2", ["--replace=n2"]):
+                new = newcomer(e, name)
+                key = new.root / "jwt.pem"
+                command = ["join", e.token(uses=1), f"--name={name}", f"--address={new.address}", "--yes", *flags]
+                key.write_text(new_public_key())
+                for keys in f"ES256,pub-key={key}", f"HS256,priv-key={key}":
+                    expect_in("Copy the key files", new.conclave(*command, f"--auth-token=jwt,sign-method={keys}", status=1))
+                    expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+                    expect("whether it is enrolled or configured",
+                           (new.files[1].exists(), (new.root / "etc/conclave/conclave.yml").exists()), (False, False))
+                key.write_text(right)
+                expect_in("systemctl enable",
+                          new.conclave(*command, f"--auth-token=jwt,sign-method=ES256,pub-key={key}", status=1))
 
 
 @options(needs=[*NEEDS, "released:0.3.0"])

@@ -134,6 +134,16 @@ def test_status_names_a_forked_log(target):
     return "the stopped member's host says why"
 
 
+def test_doctor_compares_jwt_keys(target):
+    with site(target, 2) as cluster:
+        for host in cluster.members:
+            key = Path(cluster.dir) / f"{host.name}-jwt.key"
+            subprocess.run(["openssl", "genpkey", "-algorithm", "ed25519", "-out", key], check=True)
+            host.configure(cluster.members, more=f"auth-token: jwt,sign-method=EdDSA,priv-key={key}\n")
+        finds(cluster.start().members[0].command("doctor"),
+              settings=r"warning: jwt-key is EdDSA:\w+ on n\d, but EdDSA:\w+ on n\d")
+
+
 def test_status_learner_and_file(target):
     with site(target, 1).start() as cluster:
         first, second = cluster.members[0], Host(cluster, "n2", 42)
