@@ -110,13 +110,14 @@ def test_status_through_failures(target):
 
 
 def test_doctor_dials_the_peer_ports(target):
-    """The connections outlast the update, so the member takes part, as one behind a firewall does."""
+    """The connections outlast the update, so the member takes part. The listed URL is the cause, and no firewall."""
     with site(target, 2).start() as cluster:
         n1, n2 = cluster.members
         members = shows(n1, "healthy", "--timeout=30s")["members"]
         update = n1.admin("member", "update", next(m["id"] for m in members if m["name"] == "n2"))
         must(0, "", *update, f"--peer-urls=https://{n2.ip}:{free_port()}")
-        finds(n1.command("doctor"), quorum="ok", members="warning: n1 cannot reach the peer port of n2 at .*refused.* -> .*firewall")
+        finds(n1.command("doctor"), quorum="ok", members="warning: n2 is listed at .*\n"
+              "warning: n1 cannot reach the peer port of n2 at .*refused.* -> .*member update")
         must(0, "", *update, f"--peer-urls={n2.peer_url}")
         finds(n1.command("doctor"), members="ok: 2 of 2")
     return "a closed port of a member that takes part"
