@@ -250,9 +250,11 @@ Test(kv_v2, every_restored_member_counts_for_the_pause)
 
     harness_init(&h, false);
     cr_assert_eq(recover(&h, 0, false, 0), 0);
-    cr_assert_eq(recover(&h, 10, false, 1), 10);
-    cr_assert_eq(recover(&h, 30, false, 2), 30);
-    cr_assert_eq(recover(&h, 20, false, 3), 30);
+    cr_assert_eq(recover(&h, 5, false, 5), 0, "that pause would be over");
+    cr_assert_eq(recover(&h, 10, false, 6), 4);
+    cr_assert_eq(recover(&h, 37, false, 7), 30);
+    cr_assert_eq(recover(&h, 20, false, 8), 30);
+    cr_assert_eq(recover(&h, 31, false, 9), 30, "a running pause is never shortened");
     reopen(&h);
     cr_assert_eq(recover(&h, 50, true, 3600), 30, "a latecomer stops no running cluster");
     cr_assert(kv_auth_store(h.kv)->enabled);

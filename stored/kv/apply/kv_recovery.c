@@ -99,24 +99,26 @@ static bool reach_leases(struct kv *kv)
     return true;
 }
 
-/* Replaces a shorter pause. */
-static void pause_grants(struct kv *kv, int64_t ttl_s)
+/* Makes the pause last until `ttl_s` after the jump, which was `elapsed_s` ago. A running pause may
+ * have begun at any time since the jump, so its replacement gets no shorter TTL. */
+static void pause_grants(struct kv *kv, int64_t ttl_s, int64_t elapsed_s)
 {
     struct lease *l = lease_table_find(&kv->leases, KV_PAUSE_LEASE);
+    int64_t running_s = l != NULL ? l->ttl : 0;
 
     ttl_s = MIN(ttl_s, (int64_t)PAUSE_MAX_S);
-    if (ttl_s <= (l != NULL ? l->ttl : 0))
+    if (ttl_s <= MAX(running_s, elapsed_s))
         return;
     if (l != NULL)
         kv_v2_expire(kv, l);
-    lease_table_grant_own(&kv->leases, KV_PAUSE_LEASE, ttl_s);
+    lease_table_grant_own(&kv->leases, KV_PAUSE_LEASE, MAX(ttl_s - elapsed_s, running_s));
 }
 
 static void jump(struct kv *kv, struct kv_writer *w, const struct proto_recovery *m)
 {
     struct lease *l;
 
-    pause_grants(kv, MAX(m->session_ttl_s, kv_longest_session(kv)));
+    pause_grants(kv, MAX(m->session_ttl_s, kv_longest_session(kv)), 0);
     kv->revision = kv_recovered_revision(MAX(kv->revision, m->revision), m->unix_us);
     kv->compact_revision = kv->revision;
     kv_compact_wake(kv);
@@ -131,11 +133,12 @@ static void jump(struct kv *kv, struct kv_writer *w, const struct proto_recovery
         v2_store_jump(&kv->v2, (uint64_t)kv_recovered_revision((int64_t)kv->v2.index, m->unix_us));
 }
 
-/* Whether the longest pause would be over by now. The revision tells the time of the jump. */
-static bool is_late(const struct kv *kv, const struct proto_recovery *m)
+/* The revision tells the time of the jump, unless a clock was wrong. */
+static int64_t seconds_since_jump(const struct kv *kv, const struct proto_recovery *m)
 {
-    return kv->revision >= CLOCK_FIRST_US &&
-           m->unix_us > kv->revision + PAUSE_MAX_S * INT64_C(1000000);
+    if (kv->revision < CLOCK_FIRST_US || m->unix_us < kv->revision)
+        return 0;
+    return (m->unix_us - kv->revision) / 1000000;
 }
 
 int kv_apply_recovery(struct kv *kv, struct kv_writer *w, struct bytes body)
@@ -150,8 +153,8 @@ int kv_apply_recovery(struct kv *kv, struct kv_writer *w, struct bytes body)
         if (!reach_leases(kv))
             return -EAGAIN;
         jump(kv, w, &m);
-    } else if (!is_late(kv, &m)) {
-        pause_grants(kv, m.session_ttl_s);
+    } else {
+        pause_grants(kv, m.session_ttl_s, seconds_since_jump(kv, &m));
     }
     if (!m.had_logins || kv->auth.enabled)
         return OUT_OK;
