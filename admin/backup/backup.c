@@ -60,6 +60,13 @@ static int check_outlives_pod(const char *dir)
     return 0;
 }
 
+static bool is_on_device(const char *path, dev_t device)
+{
+    struct stat st;
+
+    return stat(path, &st) == 0 && st.st_dev == device;
+}
+
 /* The unit has its own /tmp and cannot write to the others. */
 static int check_directory(const struct managed *m, const char *dir, bool may_be_local)
 {
@@ -77,7 +84,7 @@ static int check_directory(const struct managed *m, const char *dir, bool may_be
                                          "/var/lib/conclave-backup/"};
     CLEANUP(freep) char *real = realpath(dir, NULL);
     CLEANUP(freep) char *path = xasprintf("%s/", real != NULL ? real : dir);
-    struct stat st, local;
+    struct stat st;
 
     if (*dir != '/')
         return admin_fail_usage("--to must be s3://BUCKET/PREFIX or an absolute path");
@@ -89,16 +96,19 @@ static int check_directory(const struct managed *m, const char *dir, bool may_be
                 UNIT_ARCHIVE
                 " cannot write below %s; mount the directory elsewhere, such as below /mnt",
                 hidden[i]);
-    while (stat(path, &st) < 0 && strrchr(path, '/') != path)
+    while (stat(*path != '\0' ? path : "/", &st) < 0) {
+        if (*path == '\0')
+            return 0;
         *strrchr(path, '/') = '\0';
-    if (stat(path, &st) < 0 || stat(m->data_dir, &local) < 0 || st.st_dev != local.st_dev)
+    }
+    if (!is_on_device(m->data_dir, st.st_dev) && !is_on_device(admin_path("/"), st.st_dev))
         return 0;
     if (!may_be_local && *admin_path("") == '\0' && !in_pod())
         return admin_fail(
-            "%s is on the same file system as the member's data, so the backups would be lost with the host. Mount a shared directory there, or add --allow-local. Nothing was changed",
+            "%s is on the root file system or that of the member's data, so the backups would be lost with the host. Mount a shared directory there, or add --allow-local. Nothing was changed",
             dir);
     admin_warn(
-        "%s is on the same file system as the member's data, so these backups do not leave the host",
+        "%s is on the root file system or that of the member's data, so these backups do not leave the host",
         dir);
     return 0;
 }
@@ -118,6 +128,7 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
     if (!access_is_bucket(location) &&
         check_directory(m, location,
                         ctl_args_bool(args, "allow-local") ||
+                            *ctl_args_string(args, "continue") != '\0' ||
                             strcmp(draft_read(settings).location, location) == 0) < 0)
         return -1;
     if (strcmp(draft_read(settings).location, location) != 0) {
@@ -540,7 +551,7 @@ static const struct ctl_flag flags[] = {
          "encrypt to this age or SSH public key, and also back up the CA; may be repeated"),
     FLAG("no-encryption", BOOL, "false", "store the backups unencrypted, and without the CA"),
     FLAG("allow-local", BOOL, "false",
-         "accept a directory on the file system of the member's data"),
+         "accept a directory on the root file system or that of the member's data"),
     FLAG("keep", INT, "7", "the number of backups to keep, each with the archive after it"),
     FLAG("interval", STRING, "24h", "the time between backups"),
     FLAG("compress", BOOL, "true", "compress with zstd; on unless =false"),

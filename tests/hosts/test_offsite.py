@@ -164,6 +164,8 @@ def member_restores_from_a_pipe_and_its_backups_continue(s):
 
 def mounted_directory_needs_no_drop_in(s):
     expect_in("--allow-local", s.n4.sh("install -d -o conclave /var/lib/unmounted; conclave backup --to /var/lib/unmounted/prod", status=1))
+    # The bad ID stops the command after the directory is accepted.
+    expect_in("in hexadecimal", s.n4.sh("conclave backup --to /var/lib/unmounted/prod --continue xyz", status=None))
     s.n4.sh("mkdir /mnt/backups; mount -t tmpfs -o mode=755 none /mnt/backups")
     expect_in("user conclave must be able to write", s.n4.sh("conclave backup --to /mnt/backups/prod", status=1))
     s.n4.sh("chown conclave /mnt/backups; conclave backup --to /mnt/backups/prod; find /mnt/backups -name '*.age' | grep .")

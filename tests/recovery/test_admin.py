@@ -278,3 +278,11 @@ def test_a_copy_of_the_backup_keeps_its_name():
             for name, status, phrase in (location, 0, f"restored {location} into"), ("junk.gz", 1, "is cut off"), ("short.gz", 1, "short.gz is not"):
                 said = h.run(*command, name, status=status)
                 expect(said, (phrase in said, "/proc/" in said), (True, False))
+
+
+def test_directory_on_the_root_file_system_is_noticed_beside_a_data_disk():
+    """Below a CONCLAVE_ROOT, a warning stands in for the refusal. The bad ID stops the command after the check."""
+    with host() as h:
+        config = h.root / "etc/conclave/conclave.yml"
+        config.write_text(config.read_text().replace(f"data-dir: {h.member.data_dir}", "data-dir: /dev/shm"))
+        h.refuses(2, "do not leave the host", "backup", "--to", h.root / "mnt/unmounted", "--continue=xyz")
