@@ -14,6 +14,7 @@
 #include "lib/proto/gatewayd_raftd.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -284,8 +285,12 @@ static int dispatch_stored(struct raftd *r, const struct ipc_frame *f)
         proposer_on_v2_begun(r->proposer);
         return 0;
     case PROTO_RESERVED_LEASE:
-        abilities_raise_format(&r->self);
+        abilities_raise_format(&r->self, PEER_HEADER_KNOWS_RESERVED_LEASES);
         peers_require(r->peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
+        return 0;
+    case PROTO_GRANTS_PAUSED:
+        abilities_raise_format(&r->self, PEER_HEADER_KNOWS_RECOVERY);
+        peers_require(r->peers, PEER_HEADER_KNOWS_RECOVERY);
         return 0;
     default:
         return -EBADMSG;

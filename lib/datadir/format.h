@@ -7,8 +7,12 @@
 #define CONCLAVE_DATADIR_FORMAT_H
 
 #define DATADIR_FORMAT_INITIAL 3
-/* The highest that this release reads: a lease may have a reserved ID (lib/proto/entry.h). */
-#define DATADIR_FORMAT 4
+/* A lease may have a reserved ID (lib/proto/entry.h). */
+#define DATADIR_FORMAT_RESERVED_LEASES 4
+/* The log or the keyspace may hold a recovery (lib/proto/recovery.h). */
+#define DATADIR_FORMAT_RECOVERY 5
+/* The highest that this release reads. debian/rules needs it as a plain number. */
+#define DATADIR_FORMAT 5
 
 /* Returns 0 if the file is missing or has no number. */
 unsigned long datadir_format_read(const char *dir);

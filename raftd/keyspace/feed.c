@@ -27,6 +27,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
+#include "raftd/requests/abilities.h"
 #include "raftd/self.h"
 
 enum {
@@ -130,9 +131,12 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
         note_conf(f, e, ret->body);
     if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
         f->cluster_version_seen = true;
-    /* With a snapshot in place of the entry, an earlier release would grant leases during the pause. */
-    if (ret->kind == PROTO_KIND_RECOVERY)
+    /* With a snapshot in place of the entry, an earlier release would grant leases during the pause.
+     * A restore or rescue may have written the entry directly, without raising the format. */
+    if (ret->kind == PROTO_KIND_RECOVERY) {
+        abilities_raise_format(f->args.self, PEER_HEADER_KNOWS_RECOVERY);
         peers_require(f->args.peers, PEER_HEADER_KNOWS_RECOVERY);
+    }
     if (ret->kind == PROTO_KIND_RECOVERY && ret->origin_member == f->args.self->member_id &&
         f->recovery_index == 0)
         f->recovery_index = e->index;

@@ -186,8 +186,7 @@ static void submit(struct readies *q, struct slot *slot)
         const struct raft_entry *e = rd->entries[i];
 
         /* After a downgrade, an earlier release would skip this entry of its own log. */
-        if (abilities_needed(raft_entry_bytes(e)) == PEER_HEADER_KNOWS_RESERVED_LEASES)
-            abilities_raise_format(q->args.self);
+        abilities_raise_format(q->args.self, abilities_needed(raft_entry_bytes(e)));
         q->wal_batch[i] = (struct wal_entry){
             .index = e->index, .term = e->term, .type = e->type, .data = raft_entry_bytes(e)};
     }

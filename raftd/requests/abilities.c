@@ -41,17 +41,27 @@ bool abilities_may_send(struct peers *peers, const struct raft_msg *m)
     return true;
 }
 
-void abilities_raise_format(const struct raftd_self *self)
+void abilities_raise_format(const struct raftd_self *self, uint32_t ability)
 {
+    unsigned int format = ability == PEER_HEADER_KNOWS_RECOVERY ? DATADIR_FORMAT_RECOVERY
+                          : ability == PEER_HEADER_KNOWS_RESERVED_LEASES
+                              ? DATADIR_FORMAT_RESERVED_LEASES
+                              : 0;
     const char *dir = self->conf->data_dir;
     int r;
 
-    if (datadir_format_read(dir) >= DATADIR_FORMAT)
+    if (format == 0 || datadir_format_read(dir) >= format)
         return;
-    r = datadir_format_write(dir, DATADIR_FORMAT);
+    r = datadir_format_write(dir, format);
     if (r < 0)
         daemon_fatal(self->daemon, "cannot raise the format of %s: %s", dir, strerror(-r));
-    log_warn("a lease has an ID that releases up to 0.3.0 reserve for the v2 API, so they can no "
-             "longer open %s",
-             dir);
+    if (format == DATADIR_FORMAT_RECOVERY)
+        log_info(
+            "the cluster was restored or rescued, so releases up to 0.4.0 can no longer open %s",
+            dir);
+    else
+        log_warn(
+            "a lease has an ID that releases up to 0.3.0 reserve for the v2 API, so they can no "
+            "longer open %s",
+            dir);
 }

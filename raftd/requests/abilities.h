@@ -17,8 +17,8 @@ struct raftd_self;
 uint32_t abilities_needed(struct bytes payload);
 /* If the message must not be sent, this also ends the connections to all members that lack as much. */
 bool abilities_may_send(struct peers *peers, const struct raft_msg *m);
-/* Makes releases without reserved lease IDs refuse the data directory. It blocks the first time,
- * and a failure ends the process. */
-void abilities_raise_format(const struct raftd_self *self);
+/* Makes releases without this ability refuse the data directory, if the ability has a format. It
+ * blocks the first time, and a failure ends the process. */
+void abilities_raise_format(const struct raftd_self *self, uint32_t ability);
 
 #endif

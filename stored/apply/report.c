@@ -10,8 +10,10 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/recovery.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/apply/kv_recovery.h"
 #include "stored/kv/apply/store_members.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/links/raftd_link.h"
@@ -27,10 +29,10 @@ enum { FINGERPRINT_ENTRIES = 1024, FINGERPRINT_IDLE_MS = 500 };
 struct stored_report {
     struct stored_report_args args;
     struct loop_timer *timer, *idle_timer;
-    uint64_t reported_index, reported_durable; /* in the last APPLIED */
-    bool report_now;                           /* raftd waits for an entry that was executed */
-    uint64_t tables_generation;                /* as of the last MEMBERS */
-    bool v2_told, reserved_lease_told;         /* Those messages went over this connection. */
+    uint64_t reported_index, reported_durable;     /* in the last APPLIED */
+    bool report_now;                               /* raftd waits for an entry that was executed */
+    uint64_t tables_generation;                    /* as of the last MEMBERS */
+    bool v2_told, reserved_lease_told, pause_told; /* Those messages went over this connection. */
 };
 
 static struct kv *kv_of(const struct stored_report *report)
@@ -135,6 +137,8 @@ static void send_needs(struct stored_report *report)
         send_once(report, PROTO_V2_BEGUN, &report->v2_told);
     if (kv_leases(kv_of(report))->aliased.count > 0)
         send_once(report, PROTO_RESERVED_LEASE, &report->reserved_lease_told);
+    if (kv_pauses_grants(kv_of(report)))
+        send_once(report, PROTO_GRANTS_PAUSED, &report->pause_told);
 }
 
 void stored_report_after_apply(struct stored_report *report)
@@ -156,7 +160,7 @@ void stored_report_link_up(struct stored_report *report)
     log_debug("linked to raftd at index %" PRIu64 ", revision %" PRId64, state.applied_index,
               state.revision);
     send_members(report);
-    report->v2_told = report->reserved_lease_told = false;
+    report->v2_told = report->reserved_lease_told = report->pause_told = false;
     send_needs(report);
     send_applied(report);
     loop_timer_start(report->idle_timer, FINGERPRINT_IDLE_MS, 0);

@@ -204,6 +204,38 @@ def test_a_recovery_needs_all_members_upgraded(is_rescue: bool) -> None:
         cluster.promote(two)
         cluster.wait_healthy()
         expect_agreement(cluster)
+        one.crash()
+        one.target = released()
+        one.launch()
+        expect("the start of the old release", (one.proc.wait(60), "has format 5" in one.log()), (1, True))
+
+
+@options(**WITH_RELEASE)
+def test_the_pause_locks_out_after_a_restart() -> None:
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        one, = cluster.start().members
+        with one.client() as client:
+            client.put("session", "v", client.grant(180))
+        path = backup(one)
+        one.stop()
+        must(0, "is restored", cluster.target.program, "restore", path, "--config-file=", *one.args()[1:])
+        one.start()
+        two = cluster.add_member(learner=True)
+        one.stop()
+        # Only the keyspace can tell now. The format shows that it does, before any entry is due for the joiner.
+        format_file = pathlib.Path(one.data_dir, "format")
+        format_file.write_text("3\n")
+        one.start()
+        until("the format is raised", lambda: format_file.read_text() == "5\n")
+        two.target = released()
+        two.launch()
+        one.wait_log("does not support the restore or rescue")
+        two.crash()
+        two.target = cluster.target
+        two.launch()
+        cluster.promote(two)
+        cluster.wait_healthy()
 
 
 @options(**WITH_RELEASE)

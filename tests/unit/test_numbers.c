@@ -13,6 +13,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/proto/recovery.h"
 #include "lib/proto/report.h"
 #include "lib/proto/v2.h"
 #include "lib/proto/v2_auth.h"
@@ -198,6 +199,7 @@ static const struct {
     N(PROTO_CONTENTS, 85),
     N(PROTO_V2_BEGUN, 156),
     N(PROTO_RESERVED_LEASE, 158),
+    N(PROTO_GRANTS_PAUSED, 159),
     N(PROTO_FINGERPRINT, 157),
     N(PROTO_DISCARD, 170),
     N(PROTO_SNAP_CHUNK, 63),

@@ -122,9 +122,9 @@ def test_state_directory_and_format(target):
         with open(m.dir + "/n1.etcd/format", "r+") as f:
             expect("the format", f.read(), "3\n")
             f.seek(0)
-            f.write("5")
+            f.write("6")
         m.launch()
-        expect("a start on a newer format", (m.proc.wait(30), "has format 5" in m.log()), (1, True))
+        expect("a start on a newer format", (m.proc.wait(30), "has format 6" in m.log()), (1, True))
     return "both places"
 
 
