@@ -17,6 +17,7 @@
 #include "stored/kv/apply/kv_auth.h"
 #include "stored/kv/apply/kv_recovery.h"
 #include "stored/kv/kv.h"
+#include "stored/v2/v2_store.h"
 
 static void encode(void *user, struct kv *kv)
 {
@@ -25,6 +26,8 @@ static void encode(void *user, struct kv *kv)
     kv_get_state(kv, &state);
     wire_put_i64(user, state.revision);
     wire_put_i64(user, kv_longest_session(kv));
+    wire_put_u8(user, !v2_auth_allows_guests(&kv_v2(kv)->auth, false));
+    wire_put_u8(user, !v2_auth_allows_guests(&kv_v2(kv)->auth, true));
     auth_store_encode(kv_auth_store(kv), user);
 }
 
@@ -53,6 +56,8 @@ static bool decode(struct bytes text, struct former *ret)
 
     ret->known.revision = wire_get_i64(&r);
     ret->known.session_ttl_s = wire_get_i64(&r);
+    ret->bars_v2_readers = wire_get_u8(&r) != 0;
+    ret->bars_v2_writers = wire_get_u8(&r) != 0;
     if (r.bad || auth_store_decode(&ret->auth, wire_rest(&r)) != 0)
         return false;
     ret->known.had_logins = ret->auth.enabled;
@@ -134,13 +139,22 @@ static bool has_lost_permissions(const struct auth_store *former, struct auth_us
     return false;
 }
 
-char *former_find_revoked(const struct former *f, const struct auth_store *restored)
+static bool reopens_v2(const struct former *f, const struct v2_store *restored)
 {
+    return (v2_store_is_in_use(restored) || v2_store_is_migrated(restored)) &&
+           ((f->bars_v2_readers && v2_auth_allows_guests(&restored->auth, false)) ||
+            (f->bars_v2_writers && v2_auth_allows_guests(&restored->auth, true)));
+}
+
+char *former_find_revoked(const struct former *f, struct kv *restored)
+{
+    const struct auth_store *auth = kv_auth_store(restored);
+
     /* Such a cluster let everybody in, or was wiped. */
     if (!f->auth.enabled)
         return NULL;
-    for (size_t i = 0; i < restored->user_count; i++) {
-        const struct auth_user *then = &restored->users[i];
+    for (size_t i = 0; i < auth->user_count; i++) {
+        const struct auth_user *then = &auth->users[i];
         struct auth_user *now = auth_store_user(&f->auth, buf_bytes(&then->name));
         const char *what = NULL;
 
@@ -149,11 +163,14 @@ char *former_find_revoked(const struct former *f, const struct auth_store *resto
         else if (then->password.len > 1 && /* A shorter hash matches no password. */
                  !bytes_eq(buf_bytes(&then->password), buf_bytes(&now->password)))
             what = "an earlier password of the user";
-        else if (has_lost_permissions(&f->auth, now, restored, then))
+        else if (has_lost_permissions(&f->auth, now, auth, then))
             what = "revoked permissions of the user";
         if (what != NULL)
             return xasprintf("%s \"%.*s\"", what, (int)MIN(then->name.len, (size_t)80),
                              (const char *)then->name.data);
     }
+    /* If the backup has logins off, the recovery entry closes the v2 API. */
+    if (auth->enabled && reopens_v2(f, kv_v2(restored)))
+        return xstrdup("the access of anonymous clients to the v2 API");
     return NULL;
 }

@@ -8,9 +8,12 @@
 #include "lib/proto/recovery.h"
 #include "stored/auth_store/auth_store.h"
 
+struct kv;
+
 struct former {
     struct proto_recovery known;
     struct auth_store auth;
+    bool bars_v2_readers, bars_v2_writers; /* anonymous ones, by the rules of the v2 API */
 };
 
 /* Returns false, with *ret as for an empty cluster, if there is data that cannot be read. It works on a
@@ -20,6 +23,6 @@ bool former_read(const char *data_dir, const char *wal_dir, const char *scratch,
 void former_fini(struct former *f);
 
 /* Says what access `restored` would give that the former cluster did not; free(). NULL: none. */
-char *former_find_revoked(const struct former *f, const struct auth_store *restored);
+char *former_find_revoked(const struct former *f, struct kv *restored);
 
 #endif

@@ -218,7 +218,7 @@ static int compare_with_former(void *user, struct kv *kv)
 {
     struct restore *r = user;
     struct proto_recovery *known = &r->former.known;
-    CLEANUP(freep) char *revoked = former_find_revoked(&r->former, kv_auth_store(kv));
+    CLEANUP(freep) char *revoked = former_find_revoked(&r->former, kv);
 
     known->revision = MAX(known->revision, r->built.imported.revision);
     known->revision = MAX(known->revision, (int64_t)r->args->known_revision);

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from pathlib import Path
 
 import grpc
 
@@ -54,6 +55,7 @@ def test_revisions_rise_with_every_restore():
                         with own.watch("key", start_revision=seen + 1, timeout=30) as watch:
                             expect("the old watch is compacted", next(r for r in watch if r.canceled).compact_revision > seen)
                 cluster.check_equal()
+                expect("the formats", {Path(m.data_dir, "format").read_text() for m in cluster.members}, {"5\n"})
             last = client.put("key", "last").header.revision
             first.crash()
             first.start()
@@ -170,6 +172,32 @@ def test_v2_index_rises_and_short_ttls_end():
             expect("a new wait", v2(member, "GET", f"key?wait=true&waitIndex={index}")[1]["node"]["value"], "new")
         restore_all(cluster, backup(member))
         expect("the value in a backup of a restored cluster", v2(member, "GET", "key")[1]["node"]["value"], "new")
+
+
+def test_reopening_v2_needs_a_choice():
+    with Cluster(1) as cluster:
+        os.chdir(cluster.dir)
+        member, = cluster.start().members
+        expect("a v2 write", v2(member, "PUT", "key?value=secret")[0], 201)
+        cluster.enable_auth()
+        login = ":".join(cluster.user)
+        closed = backup(member, f"--user={login}")
+
+        def mark(verb):
+            must(0, "", "env", "ETCDCTL_API=2", *ctl(member)[:3], "--timeout=30s", "--total-timeout=30s", f"--username={login}",
+                 "role", verb, "conclave-closed")
+
+        mark("remove")
+        opened = backup(member, f"--user={login}")
+        member.stop()
+        restore(member, opened)
+        member.start()
+        expect("an anonymous get", v2(member, "GET", "key")[0], 200)
+        mark("add")
+        member.stop()
+        restore(member, opened, status=1, says="anonymous clients to the v2 API")
+        restore(member, closed)
+        restore(member, opened, "--allow-older-users")
 
 
 def test_one_host_keeps_logins_on_for_all_and_closes_v2():
