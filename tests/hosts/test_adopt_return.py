@@ -147,11 +147,12 @@ def refusals_change_nothing(s):
 
     etcdutl = "/usr/local/bin/etcdutl"
     v2 = "curl -sSf http://10.0.0.1:2379/v2/keys/old -X"
+    mark = "curl -sS -u root:secret http://10.0.0.1:2379/v2/auth/roles/conclave-closed -X"  # `auth enable` has set it.
     post = "curl -sSf --unix-socket /run/conclave/admin.sock http://localhost/v3"
     own_id = json.loads(ctl([s.n1], "get", "app/a", "-w", "json"))["header"]["member_id"]
     before = s.n1.sh(FILES)
     for text, (cause, cure) in {
-        "of the v2 API": (f"{v2} PUT -d value=x", f"{v2} DELETE"),
+        "of the v2 API": (f"{mark} DELETE; {v2} PUT -d value=x", f"""{v2} DELETE; {mark} PUT --json '{{"role":"conclave-closed"}}'"""),
         "has an alarm": (f"""{post}/maintenance/alarm -d '{{"action":1,"alarm":1,"memberID":1}}'""", f"{ADMIN} alarm disarm"),
         "has joined or changed": tuple(f"{ADMIN} member update {own_id:x} --peer-urls=http://10.0.0.1:2380{more}"
                                        for more in (",http://10.0.0.1:2", "")),
