@@ -14,7 +14,6 @@
 #include "lib/proto/gatewayd_raftd.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/proto/recovery.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

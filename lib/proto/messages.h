@@ -129,6 +129,7 @@ enum proto_type {
     PROTO_FINGERPRINT = 157, /* id: 0; body: proto_fingerprint */
     PROTO_V2_BEGUN = 156, /* id: 0; body empty: API 2 is in use, so every member has to know it */
     PROTO_RESERVED_LEASE = 158, /* likewise: a client's lease has a reserved ID (entry.h) */
+    PROTO_GRANTS_PAUSED = 159,  /* likewise: a recovery pauses the grants of leases (recovery.h) */
 
     /* both */
     PROTO_SNAP_CHUNK = 63, /* id: transfer id; body: proto_snap_chunk */

@@ -14,10 +14,6 @@
 /* The revision rises by at least this much. */
 enum { PROTO_RECOVERY_JUMP_MIN = 1000000 };
 
-/* A message from stored to raftd, in the numbering of messages.h. id: 0; body empty: the keyspace pauses
- * the grants of leases, so every member has to know recoveries. */
-enum { PROTO_GRANTS_PAUSED = 159 };
-
 /* What is known of the history that is given up. */
 struct proto_recovery {
     int64_t revision; /* The highest one. 0: only the keyspace knows, and the entry always acts. */

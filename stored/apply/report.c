@@ -10,7 +10,6 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/proto/recovery.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/apply/kv_recovery.h"

@@ -13,7 +13,6 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/proto/recovery.h"
 #include "lib/proto/report.h"
 #include "lib/proto/v2.h"
 #include "lib/proto/v2_auth.h"
