@@ -201,11 +201,15 @@ test('unsaved-text-survives-a-login', async (t) => {
   await t.cluster.addUser('carol', 'drafts', {'/draft/': 'READWRITE'});
   await t.cluster.put('/draft/a', 'old');
   const page = await t.open('#/key?key=/draft/a', {user: 'carol'});
-  await see(page, 'This is the whole history'); // A read that is still to come would ask for the login before Save does.
+  await see(page, 'This is the whole history');
   await allowChanges(page);
   await press(page, 'Edit');
   await editor(page).fill('unsaved');
-  await t.cluster.call('auth/user/changepw', {name: 'carol', password: 'another'});
+  // A new password also ends the screen's watch, whose login dialog would cover the button.
+  await page.route('**/v3/kv/txn', async (route) => {
+    await t.cluster.call('auth/user/changepw', {name: 'carol', password: 'another'});
+    await route.continue();
+  }, {times: 1});
   await press(page, 'Save');
   await see(page, 'Unsaved text is kept');
   await login(page, 'carol', 'another');
