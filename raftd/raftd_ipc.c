@@ -44,7 +44,7 @@
 #include "raftd/repair/rejoin.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/moves.h"
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 #include "raftd/requests/proposals.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/questions.h"

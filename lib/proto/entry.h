@@ -117,7 +117,7 @@ static inline bool proto_lease_is_reserved(int64_t id)
 }
 
 /* Releases up to 0.3.0 refuse a LEASE_GRANT of such an ID, so every release has to. The other kind
- * grants it, and is kept from them (raftd/requests/abilities.h). */
+ * grants it, and is kept from them (raftd/members/abilities.h). */
 static inline enum proto_kind proto_lease_grant_kind(int64_t id)
 {
     return proto_lease_is_reserved(id) ? PROTO_KIND_LEASE_GRANT_RESERVED : PROTO_KIND_LEASE_GRANT;

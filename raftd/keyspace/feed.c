@@ -27,7 +27,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 
 enum {

@@ -16,7 +16,7 @@
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
 #include "raftd/replication/leader_guard.h"
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 
 enum { REJECTION_MS = 10000 };

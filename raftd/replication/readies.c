@@ -24,7 +24,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/messenger.h"
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 #include "raftd/wal/wal_thread.h"

@@ -24,7 +24,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/peer/peers.h"
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 #include "raftd/requests/changes.h"
 #include "raftd/requests/write_limit.h"
 #include "raftd/self.h"

@@ -1,5 +1,5 @@
 /* Compares the kind of a payload with the abilities that a peer's header announced. */
-#include "raftd/requests/abilities.h"
+#include "raftd/members/abilities.h"
 
 #include <string.h>
 #include "lib/daemon/daemon.h"
