@@ -16,6 +16,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import socketserver
 import ssl
@@ -363,6 +364,13 @@ class Host(Log):
                 stderr=log, env={**self.environment, "NOTIFY_SOCKET": "@" + notify.getsockname()[1:].decode()})
             until(f"the trustd of {self} is ready", lambda: notify.recv(4096) == b"READY=1", pause_s=0, despite=TimeoutError)
 
+    is_hung = False
+
+    def hang(self):
+        """The whole host hangs, so the other members drop their connections to it."""
+        self.proc.send_signal(signal.SIGSTOP)
+        self.is_hung = True
+
     def stop(self):
         if self.proc:
             self.flush_log()
@@ -387,7 +395,7 @@ class Host(Log):
     def peers(self):
         """The hosts whose members this one's can talk to, with itself."""
         listed = [m["peerURLs"][0] for m in list((self.raft or self.estate.raft).values())]
-        return [host for host in self.estate.hosts if (host.proc or host.member_stays) and host.peer_url in listed
+        return [host for host in self.estate.hosts if ((host.proc and not host.is_hung) or host.member_stays) and host.peer_url in listed
                 and (host is self or self.is_connected_to(host))]
 
     def is_connected_to(self, other):

@@ -1,7 +1,6 @@
 """A member is not removed while an application host or standby would go on trusting it, unless the operator overrides that."""
 
 import contextlib
-import signal
 import time
 from functools import partial
 from pathlib import Path
@@ -107,9 +106,9 @@ def test_hung_member_is_replaced():
         e.three()
         _, n5 = e.join("n4"), e.join("n5")
         e.join("app", "proxy")
-        attempt = replace(e, n5)
-        n5.proc.send_signal(signal.SIGSTOP)
-        attempt()
+        successor, token = Host(e, "successor"), e.token()
+        n5.hang()
+        insist(lambda: successor.enroll(token, n5.name))
         expect("the members", members(e), ["n1", "n2", "n3", "n4"])
 
 
