@@ -44,7 +44,7 @@ static int run_ls(struct ctl *c, struct ctl_args *a)
     const char *name = a->argc == 0 ? "" : ctl_only_arg(a, "ls takes at most one directory");
     CLEANUP(freep) char *dir =
         xasprintf("%s%s", name, *name == '\0' || name[strlen(name) - 1] == '/' ? "" : "/");
-    CLEANUP(freep) char *end = xstrdup(dir);
+    CLEANUP(freep) uint8_t *end = NULL;
     CLEANUP(buf_fini) struct buf next = BUF_INIT;
     Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
 
@@ -53,9 +53,9 @@ static int run_ls(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_FEATURE, "ls has only the simple output format");
     request.key = request.range_end = ctl_zero_byte();
     if (*dir != '\0') {
-        end[strlen(end) - 1]++;
         request.key = ctl_data(dir);
-        request.range_end = ctl_data(end);
+        request.range_end = ctl_prefix_end(request.key);
+        end = request.range_end.data;
     }
     request.keys_only = true;
     request.limit = PAGE_KEYS;
