@@ -20,6 +20,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "lib/tls/tls.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 static_assert((int)HTTP_READ_BYTES >= (int)TLS_READ_BYTES_MIN, "room for a read of TLS");
@@ -66,15 +67,6 @@ static bool is_local(const char *peer)
            strcmp(peer, "unix") == 0;
 }
 
-/* The probes find clients that have vanished, and keep the entries of firewalls and NAT alive. */
-static void set_tcp_options(int fd)
-{
-    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
-    setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){PROBE_S}, sizeof(int));
-    setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &(int){PROBE_S}, sizeof(int));
-    setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &(int){1}, sizeof(int));
-}
-
 int http_conn_new(struct http_server *server, int listener_fd, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional)
 {
@@ -98,7 +90,7 @@ int http_conn_new(struct http_server *server, int listener_fd, int fd, const str
         transport_init_plain(&conn->transport, fd);
     conn->established = conn->transport.ops->handshake == NULL;
     if (addr->sa_family == AF_INET || addr->sa_family == AF_INET6)
-        set_tcp_options(fd);
+        (void)tcp_set_client_options(fd, PROBE_S);
     http_format_peer(conn->peer, sizeof(conn->peer), addr);
     conn->is_local = is_local(conn->peer);
     list_init(&conn->reqs);

@@ -1,8 +1,6 @@
 #include "proxyd/tcp/relay.h"
 
 #include <errno.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -11,6 +9,7 @@
 #include <unistd.h>
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -35,19 +34,7 @@ struct relay {
 
 int relay_prepare(int fd)
 {
-    static const struct {
-        int level, name, value;
-    } options[] = {
-        {IPPROTO_TCP, TCP_NODELAY, 1},
-        {SOL_SOCKET, SO_KEEPALIVE, 1},
-        {IPPROTO_TCP, TCP_KEEPIDLE, PROBE_S},
-        {IPPROTO_TCP, TCP_KEEPINTVL, PROBE_S},
-    };
-
-    for (size_t i = 0; i < ARRAY_LEN(options); i++)
-        if (setsockopt(fd, options[i].level, options[i].name, &options[i].value, sizeof(int)) < 0)
-            return -1;
-    return 0;
+    return tcp_set_client_options(fd, PROBE_S);
 }
 
 static struct side *other(struct side *s)

@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
@@ -134,4 +135,21 @@ void tcp_set_listening(int fd, bool listens)
     }
     if (is_listening(fd)) /* Another process may have changed it meanwhile. */
         set_reuse(fd, true);
+}
+
+int tcp_set_client_options(int fd, int probe_s)
+{
+    const struct {
+        int level, name, value;
+    } options[] = {
+        {IPPROTO_TCP, TCP_NODELAY, 1},
+        {SOL_SOCKET, SO_KEEPALIVE, 1},
+        {IPPROTO_TCP, TCP_KEEPIDLE, probe_s},
+        {IPPROTO_TCP, TCP_KEEPINTVL, probe_s},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(options); i++)
+        if (setsockopt(fd, options[i].level, options[i].name, &options[i].value, sizeof(int)) < 0)
+            return -1;
+    return 0;
 }

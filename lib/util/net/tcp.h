@@ -32,5 +32,8 @@ int tcp_listen(const struct url *u, unsigned int flags, int *ret_fd, const char 
 /* Makes such a socket refuse connections, including those in its backlog, or take them again. It
  * keeps its address. This acts on all processes that share it. Other sockets are left alone. */
 void tcp_set_listening(int fd, bool listens);
+/* Sets TCP_NODELAY and keepalive probes, which find clients that have vanished, and keep the entries
+ * of firewalls and NAT alive. Returns -1 with errno on failure. */
+int tcp_set_client_options(int fd, int probe_s);
 
 #endif
