@@ -5,9 +5,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/cli/terminal.h"
 #include "lib/util/buf.h"
 #include "lib/util/text/go_text.h"
 #include "lib/util/process/pod.h"
@@ -165,18 +165,11 @@ int admin_result(json_t *object, const char *fmt, ...)
 
 int admin_confirm(bool yes, const char *fmt, ...)
 {
-    char reply[16] = "";
-
     FORMAT_TEXT(text, fmt);
     fprintf(stderr, "%s\n", text);
     if (yes)
         return 0;
     if (!isatty(STDIN_FILENO))
         return admin_fail("there is no terminal to ask for confirmation; add --yes to proceed");
-    fputs("Proceed? [y/N] ", stderr);
-    if (fgets(reply, sizeof(reply), stdin) != NULL)
-        reply[strcspn(reply, "\r\n")] = '\0';
-    if (strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0)
-        return 0;
-    return admin_fail("not confirmed");
+    return terminal_agrees("Proceed?") ? 0 : admin_fail("not confirmed");
 }

@@ -13,6 +13,7 @@
 #include "admin/offsite/succession.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_source.h"
+#include "lib/cli/terminal.h"
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
 #include "lib/trust/files.h"
@@ -190,14 +191,11 @@ void restore_ca_offer_resumption(const struct restore_source *source)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf line = BUF_INIT;
-    char reply[16] = "";
 
     if (admin_wants_json() || !isatty(STDIN_FILENO) || !read_settings(source, &s) ||
         s.recipient_count == 0 || source->fetched.own_recipients.count != s.recipient_count)
         return;
-    fflush(stdout);
-    fputs("\nResume the off-host backups now? Answer no in a drill. [y/N] ", stderr);
-    if (fgets(reply, sizeof(reply), stdin) == NULL || tolower((unsigned char)*reply) != 'y')
+    if (!terminal_agrees("\nResume the off-host backups now? Answer no in a drill."))
         return;
     buf_appendf(&line, "exec \"$0\" backup");
     put_resumption(&line, &s, source);

@@ -4,7 +4,6 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
-#include <strings.h>
 #include <sys/stat.h>
 #include <unistd.h>
 #include "ctl/changes/change_spool.h"
@@ -14,6 +13,7 @@
 #include "ctl/changes/quota_budget.h"
 #include "ctl/requests/range_reader.h"
 #include "lib/cli/ctl_text.h"
+#include "lib/cli/terminal.h"
 #include "lib/conf/size.h"
 #include "lib/util/xmalloc.h"
 
@@ -208,15 +208,13 @@ static char *check_room(struct change_plan *p)
 
 static void confirm(uint64_t count)
 {
-    char reply[16] = "";
+    CLEANUP(freep) char *question =
+        xasprintf("Change %" PRIu64 " key%s?", count, count == 1 ? "" : "s");
 
     if (!isatty(STDIN_FILENO))
         ctl_die(CTL_EXIT_ERROR,
                 "there is no terminal to ask for confirmation; add --yes to proceed");
-    fprintf(stderr, "Change %" PRIu64 " key%s? [y/N] ", count, count == 1 ? "" : "s");
-    if (fgets(reply, sizeof(reply), stdin) != NULL)
-        reply[strcspn(reply, "\r\n")] = '\0';
-    if (strcasecmp(reply, "y") != 0 && strcasecmp(reply, "yes") != 0)
+    if (!terminal_agrees(question))
         ctl_die(CTL_EXIT_ERROR, "not confirmed; nothing was changed");
 }
 

@@ -2,7 +2,10 @@
 #include "lib/cli/terminal.h"
 
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <strings.h>
 #include <unistd.h>
 #include "lib/util/macros.h"
 
@@ -10,6 +13,17 @@ static const int ending_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 static struct sigaction old_actions[ARRAY_LEN(ending_signals)];
 static struct termios before;
 static volatile sig_atomic_t is_changed;
+
+bool terminal_agrees(const char *question)
+{
+    char reply[16] = "";
+
+    fflush(stdout);
+    fprintf(stderr, "%s [y/N] ", question);
+    if (fgets(reply, sizeof(reply), stdin) != NULL)
+        reply[strcspn(reply, "\r\n")] = '\0';
+    return strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0;
+}
 
 void terminal_restore(void)
 {
