@@ -19,7 +19,7 @@ struct etcd_members {
 
 struct etcd_status {
     bool has_leader;
-    uint64_t db_bytes_in_use;
+    uint64_t revision, db_bytes_in_use;
 };
 
 enum etcd_alarm_action { ALARM_GET, ALARM_ACTIVATE, ALARM_DEACTIVATE };

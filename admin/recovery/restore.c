@@ -16,6 +16,7 @@
 #include "admin/recovery/guard.h"
 #include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
+#include "admin/json/etcd_messages.h"
 #include "admin/offsite/access.h"
 #include "admin/offsite/succession.h"
 #include "admin/recovery/restore_ca.h"
@@ -172,10 +173,8 @@ static int add_revision(const struct managed *m, json_t *result)
     if (trust_call_member(admin_socket(&m->settings), "/v3/maintenance/status", request,
                           (long)m->timeout_ms, &response, &e) != 0)
         return admin_fail("the restored member does not tell its revision: %s", e.text);
-    return json_object_set_new(
-        result, "revision",
-        json_integer(
-            strtoll(field_text(json_object_get(response, "header"), "revision"), NULL, 10)));
+    return json_object_set_new(result, "revision",
+                               json_integer((json_int_t)etcd_status_decode(response).revision));
 }
 
 static char *advise_without_settings(const struct restore_source *source, const char *cluster_id)
