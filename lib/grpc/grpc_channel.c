@@ -15,6 +15,7 @@
 #include "lib/util/text/go_text.h"
 #include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
+#include "lib/util/net/network.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -58,10 +59,12 @@ const char *grpc_endpoint_tls_hint(const struct endpoint *e)
 static bool is_meant_for_http_proxy(const struct endpoint *e)
 {
     const char *lower = getenv("https_proxy"), *upper = getenv("HTTPS_PROXY");
+    struct network address;
 
     return ((lower != NULL && *lower != '\0') || (upper != NULL && *upper != '\0')) &&
-           !e->at.local && strcmp(e->at.host, "localhost") != 0 && strcmp(e->at.host, "::1") != 0 &&
-           strncmp(e->at.host, "127.", 4) != 0;
+           !e->at.local && strcmp(e->at.host, "localhost") != 0 &&
+           !(network_parse_address(bytes_str(e->at.host), &address) &&
+             network_is_loopback(&address));
 }
 
 void grpc_endpoint_report(const struct endpoint *e, const char *why)
