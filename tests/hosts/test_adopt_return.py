@@ -93,8 +93,9 @@ class Site(machines.Site):
             host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
                       "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
             eventually(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
-            keys = ctl([host], "get", "--prefix", "load/", "--keys-only").split()
-            expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
+            due = set(self.acknowledged)  # A writer may add to them during the read.
+            lost = due - set(ctl([host], "get", "--prefix", "load/", "--keys-only").split())
+            expect(f"{host.name} has lost acknowledged writes: {sorted(lost)}", not lost)
             host.sh("test -z \"$(find /var/lib/etcd /srv -name returning.tmp)\"")
         at_once(hosts or self.hosts, check)
 
