@@ -166,8 +166,9 @@ def test_one_wrong(seed, steps=2):
             if not member.is_running:
                 member.launch()
         for member in cluster.members:
-            until(f"{member} is right, or refuses reads", lambda m=member: m.state_name() in ("serving", "disputed", "differing") and (
-                value_at(m) == RIGHT or refuses_reads(m)), 120, pause_s=0.5)
+            until(lambda m=member: f"{m}, which is {m.state_name()}, is right or refuses reads",
+                  lambda m=member: m.state_name() in ("serving", "disputed", "differing") and (
+                      value_at(m) == RIGHT or refuses_reads(m)), 120, pause_s=0.5)
         expect("the value of the right member", value_at(search.witness), RIGHT)
         search.witness.expect_not_logged(COPIED)
         search.check_writes(search.witness)
