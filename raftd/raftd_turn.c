@@ -55,16 +55,6 @@ void raftd_flush_proposals(struct raftd *r)
     proposals_flush(r->proposals);
 }
 
-static void send_now(struct raftd *r, const struct raft_msg *m)
-{
-    uint64_t first_index = forks_avoid_blind_join(r->forks, m);
-
-    if (first_index != 0) /* The next probe then leads to a snapshot. */
-        retention_drop_before(r->retention, first_index);
-    if (first_index == 0 || m->type != RAFT_MSG_APPEND)
-        messenger_send(r->messenger, m);
-}
-
 /* Carries out the parts of a ready that need not wait for its write. */
 static void act_on(struct raftd *r, const struct raft_ready *rd)
 {
@@ -72,7 +62,7 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
 
     revocations_note_ready(&r->revocations, consensus_raft(r->consensus), rd);
     for (size_t i = 0; i < rd->message_now_count; i++)
-        send_now(r, &rd->messages_now[i]);
+        messenger_send(r->messenger, &rd->messages_now[i]);
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)
         snap_sender_add(r->snap_sender, rd->snapshot_peers[i]);
     for (size_t i = 0; i < rd->committed_count; i++)

@@ -388,24 +388,6 @@ raft_index fork_find_blind_join(const struct fork_claim *own, const struct fork_
     return 0;
 }
 
-raft_index fork_avoid_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
-                                 raft_index join)
-{
-    const struct fork_term *t;
-    struct raft_status status;
-    raft_index beyond;
-    raft_term term;
-
-    fork_log_get_status(log, &status);
-    if (join >= status.first_index || fork_log_term(log, join, &term) != 0)
-        return 0;
-    t = find_term(theirs, term);
-    if (t == NULL || t->sample.index == 0)
-        return 0;
-    beyond = end_of_term(theirs, t) + 2; /* A log still knows the term before its first entry. */
-    return beyond <= status.commit_index ? beyond : 0;
-}
-
 bool fork_is_possible(raft_id self, const struct raftd_members *own,
                       const struct raftd_members *theirs)
 {

@@ -71,10 +71,6 @@ bool fork_log_continues(const struct fork_log *log, const struct fork_claim *the
 /* Raft joins two logs blindly if they meet only at the last compacted entry of one, because nothing but its
  * term can be compared. Returns that index, or else 0. */
 raft_index fork_find_blind_join(const struct fork_claim *own, const struct fork_claim *theirs);
-/* If a snapshot can replace the blind join at the index `join`, returns the index at which `log` must
- * begin for that. Otherwise 0. */
-raft_index fork_avoid_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
-                                 raft_index join);
 
 /* Whether a fork that nothing proves may lie between two member tables. It needs a removal, and two
  * sides that have chosen their voters apart. */

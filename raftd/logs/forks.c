@@ -455,18 +455,6 @@ uint64_t forks_find_blind_join(const struct forks *f, uint64_t id)
     return proof_is_owed(&o->proof) || forks_may_lack_own_writes(f, id) ? o->blind_join : 0;
 }
 
-uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m)
-{
-    bool is_leading = m->type == RAFT_MSG_APPEND || m->type == RAFT_MSG_HEARTBEAT;
-    const struct other *o = is_leading ? find_other(f, m->to) : NULL;
-    const struct fork_log log = own_log(f);
-
-    if (o == NULL || o->blind_join == 0 ||
-        (vouches_is_given(f->vouches, o->id) && o->proof.is_current))
-        return 0;
-    return fork_avoid_blind_join(&log, &o->claim, o->blind_join);
-}
-
 /* ---- stopping ---- */
 
 /* The advice must not send the operator to members that the other side has removed. */

@@ -14,7 +14,6 @@ struct disk;
 struct forks;
 struct notices;
 struct raft_entry;
-struct raft_msg;
 struct raftd_self;
 struct membership;
 
@@ -52,9 +51,6 @@ bool forks_owes_proof(const struct forks *f, uint64_t id);
 uint64_t forks_in_contact_since_ms(const struct forks *f, uint64_t id);
 /* fork_find_blind_join, unless that member vouches for this one and has given that proof. */
 uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
-/* fork_avoid_blind_join for the receiver of a leader's message, unless this member vouches for it and has
- * the proof. Heartbeats count too, because a follower that ignores them is sent no entries. */
-uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);
 /* Stops this member until the operator intervenes, as for a fork. */

@@ -302,6 +302,14 @@ def test_crash_during_an_activation_leaves_no_copy() -> None:
         expect("what it has kept", glob.glob(member.data_dir + "/member/*.kept-*"), [])
 
 
+def launch_compacted_to(leader: Member, end: int) -> None:
+    """That entry becomes the last compacted one. All members must be stopped."""
+    length = last_index(leader)
+    leader.flags = [*leader.flags, f"--snapshot-count={length}", f"--snapshot-catchup-entries={length - end - 1}"]
+    leader.launch()
+    leader.wait_log(f"the log begins at {end + 1} ")
+
+
 @options(not_on_etcd=NOT_ETCD)
 def test_logs_that_meet_at_the_last_compacted_entry() -> None:
     with rollback() as (leader, follower, newest):
@@ -309,16 +317,40 @@ def test_logs_that_meet_at_the_last_compacted_entry() -> None:
             write(leader, "new")
         for member in (follower, leader):
             member.stop()
-        end, length = last_index(newest), last_index(leader)
-        leader.flags = [*leader.flags, f"--snapshot-count={length}", f"--snapshot-catchup-entries={length - end - 1}"]
-        leader.launch()
-        leader.wait_log(f"the log begins at {end + 1} ")
+        launch_compacted_to(leader, last_index(newest))
         follower.flags = [*follower.flags, "--snapshot-count=1", "--snapshot-catchup-entries=1"]
         follower.start()
         newest.start()
+        newest.wait_log(BLIND_JOIN, newest.start_mark())
         holds(newest, "lost", False)
-        newest.expect_not_logged(BLIND_JOIN)  # A snapshot needs no repair.
         expect_kept(newest, "lost")
+
+
+@options(network=True, not_on_etcd=NOT_ETCD)
+def test_late_proof_costs_no_keyspace() -> None:
+    """The leader's keyspace may be a wrong copy, so it must not replace one that only lacks entries."""
+    with Cluster(3, ["--checkpoint-interval=100ms"]) as cluster:
+        cluster.start()
+        leader, (witness, member) = cluster.leader(), cluster.followers()
+        write(member, "old")
+        member.stop()
+        for _ in range(LOST_WRITES):
+            write(leader, "ahead")
+        for each in (witness, member, leader):
+            each.stop()
+            each.flags = ["--election-timeout=3000"] if each is leader else NO_CAMPAIGN
+        launch_compacted_to(leader, last_index(member))
+        witness.start()
+        holds(leader, "ahead")
+        cluster.links.cut(member, witness)  # Only the witness still has the member's last entry.
+        with without_stored(witness), without_stored(leader):  # The member then waits for as long as it takes.
+            member.launch()
+            member.wait_log("until another member has a healthy keyspace", member.start_mark())
+            cluster.links.heal()
+            member.wait_log("leader of term", member.start_mark())
+        write(member, "new")
+        holds(member, "ahead")
+        member.expect_not_logged("receiving the keyspace")
 
 
 @options(not_on_etcd=NOT_ETCD)
