@@ -35,7 +35,7 @@ class Search:
 
     def wait(self, what, predicate):
         def look():
-            if self.witness and any("no majority has others" in m.log() for m in self.running()):
+            if self.witness and any("no majority has others" in m.log() for m in self.cluster.members):
                 raise Dispute
             return predicate()
 
