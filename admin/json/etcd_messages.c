@@ -73,10 +73,10 @@ json_t *etcd_member_remove_encode(uint64_t id)
 struct etcd_status etcd_status_decode(const json_t *response)
 {
     /* JSON leaves out a leader of 0. */
-    return (struct etcd_status){
-        .has_leader = json_object_get(response, "leader") != NULL,
-        .revision = decode_decimal(json_object_get(response, "header"), "revision"),
-        .db_bytes_in_use = decode_decimal(response, "dbSizeInUse")};
+    return (struct etcd_status){.has_leader = json_object_get(response, "leader") != NULL,
+                                .revision =
+                                    decode_decimal(json_object_get(response, "header"), "revision"),
+                                .db_bytes_in_use = decode_decimal(response, "dbSizeInUse")};
 }
 
 json_t *etcd_alarm_request_encode(enum etcd_alarm_action action, struct etcd_alarm alarm)
