@@ -72,7 +72,7 @@ def test_known_revision_counts_where_the_clock_is_behind():
         member.stop()
         restore(member, path, f"--bump-revision={2**52}")
         member.start()
-        with member.client() as client:
+        with cluster.client() as client:
             seen = client.put("key").header.revision
             restore_all(cluster, path)
             expect("the revision has risen", client.put("key").header.revision > seen > 2**52)
@@ -82,7 +82,7 @@ def test_lock_that_has_changed_hands():
     with Cluster(1) as cluster:
         os.chdir(cluster.dir)
         member, = cluster.start().members
-        with member.client() as client:
+        with cluster.client() as client:
             deposed, expiry = client.grant(TTL_S), client.grant(3600)
             client.put(f"lock/{deposed:x}", lease=deposed)
             client.put("cached", lease=expiry)
