@@ -2,7 +2,6 @@
 #include "restore/former.h"
 
 #include <fcntl.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -69,15 +68,11 @@ static void add_pending(const char *data_dir, struct proto_recovery *known)
 {
     CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, data_dir);
     CLEANUP(freep) char *mark = finding_read(member, DATA_UNCOMPARED);
-    long long revision, ttl_s;
-    int had_logins;
+    struct proto_recovery pending = uncompared_parse_recovery(mark);
 
-    if (mark == NULL ||
-        sscanf(mark, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s, &had_logins) != 3)
-        return;
-    known->revision = MAX(known->revision, (int64_t)revision);
-    known->session_ttl_s = MAX(known->session_ttl_s, (int64_t)ttl_s);
-    known->had_logins = known->had_logins || had_logins;
+    known->revision = MAX(known->revision, pending.revision);
+    known->session_ttl_s = MAX(known->session_ttl_s, pending.session_ttl_s);
+    known->had_logins = known->had_logins || pending.had_logins;
 }
 
 bool former_read(const char *data_dir, const char *wal_dir, const char *scratch, struct former *ret)

@@ -6,6 +6,9 @@
 #ifndef CONCLAVE_DATADIR_UNCOMPARED_H
 #define CONCLAVE_DATADIR_UNCOMPARED_H
 
+#include <stdio.h>
+#include "lib/proto/recovery.h"
+
 #define DATA_UNCOMPARED "uncompared"
 /* With this text, the member serves nothing until then. */
 #define UNCOMPARED_MIGRATION "migration\n"
@@ -17,5 +20,18 @@
 #define DATA_COPIED "copied"
 /* Exists while a comparison has left the keyspace in dispute (raftd/keyspace/differences.h). */
 #define DATA_DIFFERS "differs"
+
+/* `text` is the file's, or NULL. The result is all zero if it asks for no such entry. */
+static inline struct proto_recovery uncompared_parse_recovery(const char *text)
+{
+    long long revision, ttl_s;
+    int had_logins;
+
+    if (text == NULL ||
+        sscanf(text, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s, &had_logins) != 3)
+        return (struct proto_recovery){0};
+    return (struct proto_recovery){
+        .revision = revision, .session_ttl_s = ttl_s, .had_logins = had_logins};
+}
 
 #endif

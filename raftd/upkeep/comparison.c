@@ -3,7 +3,6 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -71,8 +70,6 @@ struct comparison *comparison_new(const struct comparison_args *args)
     struct comparison *c = xcalloc(1, sizeof(*c));
     CLEANUP(freep) char *text = finding_read(args->member_dir, DATA_UNCOMPARED);
     CLEANUP(freep) char *copied = finding_read(args->member_dir, DATA_COPIED);
-    long long revision, ttl_s;
-    int had_logins;
 
     c->args = *args;
     c->path = xasprintf("%s/" DATA_UNCOMPARED, args->member_dir);
@@ -81,10 +78,7 @@ struct comparison *comparison_new(const struct comparison_args *args)
     hashes_note_copy(args->hashes, copied != NULL);
     c->is_due = text != NULL || copied != NULL;
     c->is_restored = text != NULL && starts_with(text, UNCOMPARED_RESTORE);
-    if (c->is_restored &&
-        sscanf(text, UNCOMPARED_RESTORE UNCOMPARED_RECOVERY, &revision, &ttl_s, &had_logins) == 3)
-        c->recovery = (struct proto_recovery){
-            .revision = revision, .session_ttl_s = ttl_s, .had_logins = had_logins};
+    c->recovery = uncompared_parse_recovery(text);
     hashes_withhold(args->hashes, c->recovery.revision != 0);
     c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
     c->is_original = text != NULL && copied == NULL && !c->is_awaited;
