@@ -142,6 +142,10 @@ struct draft {
     const struct setup *setup;
     struct setup_file file;
     struct settings settings;
+    /* Only the command that opens a cluster needs --insecure, and not each later change of its list. */
+    bool was_open;
+    /* On a host that was a member before, the state of the timer is the operator's choice. */
+    bool was_no_member;
 };
 
 static int load(const struct setup *s, const char *path, struct settings *ret,
@@ -164,15 +168,22 @@ static int read_back(const struct setup *s, const char *path, struct settings *r
     return 0;
 }
 
-/* Only the command that opens a cluster needs --insecure, and not each later change of its list. */
-static bool was_open(const struct draft *d)
+static bool is_member(const struct settings *settings)
+{
+    return !settings->is_outside || settings->awaited != NULL;
+}
+
+static void read_old_file(struct draft *d)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     CLEANUP(settings_fini) struct settings old = {0};
 
-    return d->file.exists && !(d->file.starts_over && d->file.is_changed) &&
-           load(d->setup, d->setup->output, &old, &error) == 0 &&
-           protection_of(&old) == PROTECTION_NONE;
+    d->was_no_member = !d->file.exists;
+    if (!d->file.exists || load(d->setup, d->setup->output, &old, &error) != 0)
+        return;
+    d->was_no_member = !is_member(&old);
+    d->was_open =
+        !(d->file.starts_over && d->file.is_changed) && protection_of(&old) == PROTECTION_NONE;
 }
 
 static int check_protection(const struct draft *d)
@@ -186,7 +197,7 @@ static int check_protection(const struct draft *d)
     if (s->certs != NULL)
         return admin_fail("%s has a listen URL on the network that is not https; change it first",
                           s->output);
-    if (was_open(d))
+    if (d->was_open)
         return 0;
     return admin_fail_usage(
         "anybody who reaches these hosts could read and write all keys. Give certificates with --certs (docs/static-clusters.md), or use conclave init, which makes them. To run without, add --insecure");
@@ -202,8 +213,7 @@ static int check_draft(void *user, const char *path)
                           s->output);
     if (read_back(s, path, &d->settings) < 0 || check_protection(d) < 0)
         return -1;
-    if (s->data_dir != NULL && s->state_dir != NULL &&
-        (!d->settings.is_outside || d->settings.awaited != NULL)) {
+    if (s->data_dir != NULL && s->state_dir != NULL && is_member(&d->settings)) {
         if (datadir_is_foreign(s->data_dir))
             return admin_fail("%s has other files in it; give the member a directory of its own",
                               s->data_dir);
@@ -214,21 +224,6 @@ static int check_draft(void *user, const char *path)
 }
 
 /* ---- the result ---- */
-
-static bool is_member(const struct settings *settings)
-{
-    return !settings->is_outside || settings->awaited != NULL;
-}
-
-/* On a host that was a member before, the state of the timer is the operator's choice. */
-static bool was_no_member(const struct draft *d)
-{
-    CLEANUP(settings_error_fini) struct settings_error error = {0};
-    CLEANUP(settings_fini) struct settings old = {0};
-
-    return !d->file.exists ||
-           (load(d->setup, d->setup->output, &old, &error) == 0 && !is_member(&old));
-}
 
 /* The configuration stands without the timer, as on a host without systemd. */
 static void enable_backups(void)
@@ -288,17 +283,16 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
     struct config_file file = {.path = s->output, .check = check_draft, .user = d};
     CLEANUP(freep) char *why = NULL, *copy = NULL;
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    bool is_first;
 
     if (setup_file_make(s, &d->file, &why) < 0)
         return admin_fail("%s", why);
-    is_first = was_no_member(d);
+    read_old_file(d);
     file.text = d->file.text;
     file.with_copy = d->file.exists;
     if ((d->file.is_changed ? config_file_install(&file, &copy) : check_draft(d, s->output)) < 0)
         return -1;
     admin_changed(d->file.is_changed);
-    if (is_first && s->state_dir != NULL && is_member(&d->settings))
+    if (d->was_no_member && s->state_dir != NULL && is_member(&d->settings))
         enable_backups();
     if (copy != NULL)
         buf_appendf(&out, "The old file is kept as %s.\n", copy);
