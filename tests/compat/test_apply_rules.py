@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from etcd3.etcdrpc import auth_pb2
 
 from tests.cluster.shared import snapshots
-from tests.cluster.shared.backups import backup, must
+from tests.cluster.shared.backups import backup, restore
 from tests.cluster.shared.divergence import refuses_reads
 from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until, wire
 from tests.lib.cluster import Member
@@ -179,6 +179,17 @@ def test_any_lease_id_travels_from_etcd_and_back() -> None:
         expect_leases(first)
 
 
+def joins_only_once_upgraded(cluster: Cluster, one: Member, two: Member) -> None:
+    two.target = released()
+    two.launch()
+    one.wait_log("does not support the restore or rescue")
+    two.crash()
+    two.target = cluster.target
+    two.launch()
+    cluster.promote(two)
+    cluster.wait_healthy()
+
+
 @options(**WITH_RELEASE, cases={"restore": False, "rescue": True})
 def test_a_recovery_needs_all_members_upgraded(is_rescue: bool) -> None:
     with Cluster(1) as cluster:
@@ -190,19 +201,12 @@ def test_a_recovery_needs_all_members_upgraded(is_rescue: bool) -> None:
             os.mkdir(f"{one.data_dir}/member/rescuing")
             one.flags = ["--force-new-cluster"]
         else:
-            must(0, "is restored", cluster.target.program, "restore", path, "--config-file=", *one.args()[1:])
+            restore(one, path)
         one.start()
         with one.client() as client:
             expect("the revision has jumped", client.put("key").header.revision > 1000000)
         two = cluster.add_member(learner=True)
-        two.target = released()
-        two.launch()
-        one.wait_log("does not support the restore or rescue")
-        two.crash()
-        two.target = cluster.target
-        two.launch()
-        cluster.promote(two)
-        cluster.wait_healthy()
+        joins_only_once_upgraded(cluster, one, two)
         expect_agreement(cluster)
         one.crash()
         one.target = released()
@@ -219,7 +223,7 @@ def test_the_pause_locks_out_after_a_restart() -> None:
             client.put("session", "v", client.grant(180))
         path = backup(one)
         one.stop()
-        must(0, "is restored", cluster.target.program, "restore", path, "--config-file=", *one.args()[1:])
+        restore(one, path)
         one.start()
         two = cluster.add_member(learner=True)
         one.stop()
@@ -228,14 +232,7 @@ def test_the_pause_locks_out_after_a_restart() -> None:
         format_file.write_text("3\n")
         one.start()
         until("the format is raised", lambda: format_file.read_text() == "5\n")
-        two.target = released()
-        two.launch()
-        one.wait_log("does not support the restore or rescue")
-        two.crash()
-        two.target = cluster.target
-        two.launch()
-        cluster.promote(two)
-        cluster.wait_healthy()
+        joins_only_once_upgraded(cluster, one, two)
 
 
 @options(**WITH_RELEASE)

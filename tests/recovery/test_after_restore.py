@@ -7,7 +7,7 @@ from pathlib import Path
 
 import grpc
 
-from tests.cluster.shared.backups import backup, ctl, must
+from tests.cluster.shared.backups import backup, ctl, must, restore
 from tests.examples.support import Site
 from tests.lib import Cluster, Failure, expect, expect_in, options, start_together, until, wire
 from tests.lib.bucket import Bucket
@@ -18,10 +18,6 @@ from tests.recovery.test_admin import host
 from tests.recovery.test_operator_search import operator
 
 TTL_S = 30
-
-
-def restore(member, path, *flags, status=0, says="is restored"):
-    must(status, says, member.cluster.target.program, "restore", path, "--config-file=", *member.args()[1:], *flags)
 
 
 def restore_all(cluster, path, wiped=()):

@@ -2,22 +2,14 @@
 
 import contextlib
 import resource
-import ssl
 import subprocess
 
 from tests.lib import Skip, expect, hold, until, wire
+from tests.server.careless import client_hello
 from tests.server.every_node import at_every_node
 
 CROWD = 300
 HANDSHAKE_RECORD = b"\x16"
-
-
-def client_hello(e):
-    out = ssl.MemoryBIO()
-    client = wire.tls_context(e.certificates, "h2").wrap_bio(ssl.MemoryBIO(), out, server_hostname="localhost")
-    with contextlib.suppress(ssl.SSLWantReadError):
-        client.do_handshake()
-    return out.read()
 
 
 @at_every_node("tls", alone=True)

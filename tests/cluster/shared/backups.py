@@ -30,6 +30,10 @@ def backup(member, *flags, says=""):
     return Path(out.splitlines()[0].split()[-1])
 
 
+def restore(member, path, *flags, status=0, says="is restored"):
+    must(status, says, member.cluster.target.program, "restore", path, "--config-file=", *member.args()[1:], *flags)
+
+
 def numbers():
     return sorted(int(p.name.split("-")[1]) for p in Path("saved").glob("conclave-*Z.db") if p.is_file())
 
