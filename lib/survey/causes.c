@@ -45,7 +45,7 @@ const char *cause_advice(enum cause cause)
             "A server is there, but ends the connection. Check the scheme of the URL, and the member's log.",
         /* The cluster lists the member at another peer URL than its settings name. */
         [CAUSE_PEER_URL] =
-            "The other members dial only the listed URL. Tell them the new one with member update, which needs a quorum, or change the member's settings back. Its log has the command.",
+            "The other members dial only the listed URL. Set the new one with member update, which needs a quorum, or change the member's settings back. Its log has the command.",
         /* A certificate is refused. */
         [CAUSE_CERTIFICATE] =
             "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
