@@ -23,7 +23,7 @@ from tests.cluster.shared.v2 import NOBODY, ROOT, User
 from tests.lib import Failure, expect, options, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Target
-from tests.lib.wire.calls import CLUSTER, LEASE, MAINT, Caller
+from tests.lib.wire.calls import CLUSTER, MAINT, Caller
 from tests.lib.wire.protobuf import fields_of
 
 READS = ["keys/", "keys/a?wait=true&waitIndex=1&quorum=true", "members", "members/leader", "machines", "stats/self",
@@ -355,6 +355,13 @@ def test_closed_v2_api_and_certificates(target):
     return "the name of a v3 user counts"
 
 
+class WithoutLeases:
+    """The clock of a lease makes entries, and one may still follow the lease's revocation."""
+
+    def lease(self, *_keys):
+        return 1
+
+
 @options(not_on_etcd="etcd proposes them")
 def test_anonymous_requests_stay_out_of_the_log(target):
     """Refused only when applied, they would still cost every member a write and an fsync."""
@@ -363,9 +370,8 @@ def test_anonymous_requests_stay_out_of_the_log(target):
         auth.add_users(nobody)
         with Caller(m, auth.login(nobody, "root", "pw-root")) as root:
             rows = [(path, request() if callable(request) else request)
-                    for path, request, _ in auth.rows(auth.Setup(root)) if not path.endswith("/Authenticate")]
-            for lease in fields_of(root.must(LEASE + "LeaseLeases", b""))[2]:  # Their clock makes entries.
-                root.must(LEASE + "LeaseRevoke", lease)
+                    for path, request, _ in auth.rows(WithoutLeases()) if not path.endswith("/Authenticate")]
+            m.wait_log("managing the expiry of 0 leases")
 
             def raft_index():
                 return fields_of(root.must(MAINT + "Status", b""))[5][0]
