@@ -33,6 +33,11 @@ def swap(path):
     os.rename(path + ".copy", path)
 
 
+def wait_ready(member):
+    """The daemons serve before the supervisor knows it. Until then, it takes a displaced directory for a late disk."""
+    member.wait_log("ready to serve client requests")
+
+
 def expect_exit(member, what, status=STATUS):
     until(f"the member exits after {what}", lambda: member.proc.poll() is not None)
     until("its daemons are gone", lambda: reap() or not member.processes())
@@ -54,6 +59,7 @@ def test_displaced_wal_acknowledges_nothing(target):
     for action, part in cases:
         with Cluster(target, 1).start() as cluster, cluster.members[0].client() as client:
             member = cluster.members[0]
+            wait_ready(member)
             client.put("key", "value")
             path = segments(member)[-1] if part is None else member.data_dir + part
             action(path)
@@ -82,6 +88,7 @@ def test_displaced_while_idle(target):
             os.mkdir(os.path.join(member.dir, "disk"))
             os.symlink("disk", os.path.join(member.dir, "wal"))
             cluster.start()
+            wait_ready(member)
             pids = member.pause(("stored",))  # A directory that is only half deleted is corrupt.
             action(os.path.join(member.dir, part))
             member.resume(pids)
@@ -158,6 +165,7 @@ def test_displaced_leader_is_replaced(target):
     with Cluster(target, 3).start() as cluster:
         leader = cluster.wait_leader()
         others = [m for m in cluster.members if m is not leader]
+        wait_ready(leader)
         rename(leader.data_dir)
         expect_exit(leader, "the move")
         cluster.wait_leader(others)
