@@ -142,6 +142,7 @@ static int run(struct daemon *d)
         d->sigint = loop_signal_new(d->loop, SIGINT, on_stop_signal, d);
     }
     r = d->info->init != NULL ? d->info->init(d->state, d) : 0;
+    loop_update_now(d->loop);
     if (r == 0 && d->info->start != NULL)
         r = d->info->start(d->state, d);
     if (r == 0)

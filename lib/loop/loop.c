@@ -308,6 +308,11 @@ void loop_stop(struct loop *loop)
     loop->stopping = true;
 }
 
+void loop_update_now(struct loop *loop)
+{
+    loop->now_ns = loop_clock_ns();
+}
+
 uint64_t loop_now_ns(const struct loop *loop)
 {
     return loop->now_ns;

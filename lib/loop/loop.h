@@ -46,6 +46,8 @@ void loop_count_inputs(struct loop *loop, uint64_t count);
 uint64_t loop_now_ns(const struct loop *loop);
 uint64_t loop_now_ms(const struct loop *loop);
 uint64_t loop_clock_ns(void);
+/* For work outside a turn that may have blocked: a deadline would else begin before that work. */
+void loop_update_now(struct loop *loop);
 /* For timers: rounded up, so that a short time does not become none. */
 static inline uint64_t loop_ms_from_ns(uint64_t ns)
 {

@@ -10,8 +10,10 @@ from tests.cluster.shared.appliance import Manager
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
 from tests.lib import Cluster, expect, options, start_together, throughout, until
+from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd mixes them"
+ASK_FOR_3_S = "--election-timeout=2000"  # A host without data asks the others for 1.5 election timeouts.
 
 
 @options(not_on_etcd=NOT_ETCD, cases={"same-ids": [], "other-ids": ["--initial-cluster-token=another"]})
@@ -47,18 +49,33 @@ def test_first_bootstrap_does_not_wait_for_an_empty_member() -> None:
         write(third, "key")
 
 
+def removed_and_wiped(cluster: Cluster) -> Member:
+    survivor, removed = cluster.start().members
+    removed.own_way = cluster.way()
+    cluster.remove_member(removed)
+    wipe(removed)
+    removed.flags = ["--initial-cluster-token=another"]
+    until(f"{survivor} stops dialing it", lambda: f"{removed.id:x}" not in "".join(
+        line for line in survivor.http("/metrics")[1].splitlines() if line.startswith("etcd_network_active_peers")))
+    return removed
+
+
 @options(not_on_etcd="etcd logs other lines")
 def test_removed_host_founds_no_other_cluster() -> None:
     """A member that has no place for it answers it too, so it does not wait."""
-    with Cluster(2) as cluster:
-        survivor, removed = cluster.start().members
-        removed.own_way = cluster.way()
-        cluster.remove_member(removed)
-        wipe(removed)
-        removed.flags = ["--initial-cluster-token=another"]
-        until(f"{survivor} stops dialing it", lambda: f"{removed.id:x}" not in "".join(
-            line for line in survivor.http("/metrics")[1].splitlines() if line.startswith("etcd_network_active_peers")))
-        ends(removed, "instead of bootstrapping another")
+    with Cluster(2, [ASK_FOR_3_S]) as cluster:
+        ends(removed_and_wiped(cluster), "instead of bootstrapping another")
+
+
+@options(not_on_etcd="etcd logs other lines")
+def test_slow_disk_does_not_use_up_the_time_to_ask() -> None:
+    with Cluster(2, [ASK_FOR_3_S], disks=True) as cluster:
+        removed = removed_and_wiped(cluster)
+        removed.disk.slow(3.5)
+        removed.launch()
+        removed.wait_log("instead of bootstrapping another", timeout_s=90)
+        removed.disk.heal()
+        expect("its status", removed.proc.wait(60), 1)
 
 
 @options(not_on_etcd=NOT_ETCD)
