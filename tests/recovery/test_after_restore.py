@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import time
 from pathlib import Path
 
 import grpc
@@ -42,6 +43,8 @@ def test_revisions_rise_with_every_restore():
             newer = backup(first)
             for path, value, wiped in ((newer, b"newer", []), (newer, b"newer", [first]), (older, b"older", cluster.members)):
                 seen = client.put("key", "lost").header.revision
+                # Within a second of the last jump, a restore distrusts the clock and goes far ahead of it.
+                until("the clock is a second past the revision", lambda seen=seen: time.time() > seen / 10**6 + 1)
                 restore_all(cluster, path, wiped)
                 for member in cluster.members:
                     with member.client() as own:
@@ -107,7 +110,7 @@ def test_commands_wait_for_leases():
         ending = [site.start("conclavectl", "--command-timeout=5m", *words.split()) for words in
                   ("lease grant 60", "put --ttl=60 k v", "lock --ttl=10 --wait-timeout=5m a sleep 1", "lock b true")]
         lasting = {"leads": site.start("conclavectl", "elect", "leads", "me"),
-                   "registered": site.start("conclavectl", "register", "service", "here")}
+                   "registered": site.start("conclavectl", "--command-timeout=5m", "register", "service", "here")}
         hasty = {1: site.start("conclavectl", "--command-timeout=3s", "lease", "grant", "60"),
                  75: site.start("conclavectl", "lock", "--wait-timeout=3s", "c", "true")}
         for status, command in [*hasty.items(), *((0, command) for command in ending)]:

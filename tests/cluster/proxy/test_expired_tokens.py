@@ -10,7 +10,7 @@ from tests.lib.client import ROOT
 from tests.lib.wire.calls import Caller
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import WatchStream
-from tests.parity.tokens import flags, log_in, log_out, show
+from tests.parity.tokens import SCALE, flags, log_in, log_out, show
 
 NOT_ON_ETCD = "etcd has no such proxy"
 KEY, TTL_S, WAIT_S = "e/k", 4, 240
@@ -129,7 +129,7 @@ def test_streams_survive_restarts(case):
 
 @options(cases=["simple", "jwt"], not_on_etcd=NOT_ON_ETCD, timeout_s=600)
 def test_watch_ends_with_a_revocation_that_the_proxy_has_missed(kind):
-    with Cluster(3, flags(TTL_S)) as cluster, contextlib.ExitStack() as stack:
+    with Cluster(3, flags(TTL_S, SCALE)) as cluster, contextlib.ExitStack() as stack:
         start(cluster, kind)
         proxy = cluster.add_proxy(["--child-watchdog-timeout=10m"])
         users = {name: add_user(cluster, name) for name in ("deleted", "replaced", "changed", "revoked", "allowed")}
@@ -160,7 +160,7 @@ def test_watch_ends_with_a_revocation_that_the_proxy_has_missed(kind):
 
 @options(not_on_etcd=NOT_ON_ETCD, timeout_s=600)
 def test_revocations_outlast_the_table_of_tokens():
-    with Cluster(1, flags(TTL_S)) as cluster, contextlib.ExitStack() as stack:
+    with Cluster(1, flags(TTL_S, SCALE)) as cluster, contextlib.ExitStack() as stack:
         start(cluster, "simple")
         proxy, member = cluster.add_proxy(["--child-watchdog-timeout=10m"]), cluster.members[0]
         users = {name: add_user(cluster, name) for name in ("replaced", "changed", "allowed")}
