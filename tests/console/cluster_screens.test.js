@@ -30,9 +30,11 @@ test('overview-without-a-quorum', async (t) => {
   const pages = [await t.open('#/overview', {at: survivor}), await t.open('#/overview')];
   await t.cluster.kill(others[0]);
   for (const page of pages) await see(page, '2 of 3 voters are available. The cluster tolerates no further failure.');
-  const doctor = pages[0].getByRole('region', {name: 'Doctor'});
-  await see(doctor, 'systemctl status conclave');
-  assert.doesNotMatch(await doctor.textContent(), /CORRUPT|firewall/);
+  // During an election, the doctor rightly gives other advice.
+  await until('the advice is about the member that is down, and nothing else', async () => {
+    const advice = await pages[0].getByRole('region', {name: 'Doctor'}).textContent();
+    return advice.includes('systemctl status conclave') && !/CORRUPT|firewall/.test(advice);
+  });
   await t.cluster.kill(others[1]);
   for (const page of pages) {
     await page.reload();
