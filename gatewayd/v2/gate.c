@@ -81,14 +81,16 @@ static void decide(struct v2_call *call, int outcome)
 
 static void identify(struct v2_call *call);
 
-/* The read may have waited for the very entry that revoked the caller's token or password. */
+/* The read may have waited for the very entry that revoked the caller's token or password, or for
+ * the `auth enable` before which they named nobody. */
 static void on_need(struct backend_call *backend, int outcome, struct bytes part,
                     uint64_t total_bytes)
 {
     struct v2_call *call = CONTAINER_OF(backend, struct v2_call, backend);
+    bool is_outdated = call->stamp != NULL && call->login_changes != call->gw->login_changes;
 
-    if (outcome == OUT_AUTH_OLD_REVISION || (outcome == OUT_OK && backend->identity.len > 0 &&
-                                             call->login_changes != call->gw->login_changes))
+    if (outcome == OUT_AUTH_OLD_REVISION ||
+        (is_outdated && outcome == (backend->identity.len > 0 ? OUT_OK : OUT_USER_EMPTY)))
         identify(call);
     else
         decide(call, outcome);

@@ -233,6 +233,25 @@ def test_closed_v2_api_at_a_lagging_member(target):
     return "the write waited for the read index"
 
 
+@options(not_on_etcd="etcd has no such rule")
+def test_root_is_known_at_a_lagging_member(target):
+    """The member looks at the password before it has applied `auth enable`, and checks the role afterwards."""
+    with Cluster(target, 3, [CHEAP_HASHES]).start() as cluster:
+        leader, follower = cluster.pick("leader"), cluster.pick("follower")
+        paused = follower.pause(RAFTD_AND_MONITORS)
+        enable_auth(leader)
+        follower.signal("gatewayd", signal.SIGCONT)
+        with socket_to(follower) as s:
+            s.sendall(b'PUT /v2/auth/roles/r HTTP/1.0\r\nAuthorization: Basic %s\r\nContent-Length: 12\r\n\r\n{"role":"r"}'
+                      % base64.b64encode(b"root:pw"))
+            expect("what the follower knows", response(NOBODY, follower, "GET", "stats/store")[0], 200)
+            follower.resume(paused)
+            status = s.recv(4096).split()[1]
+        expect(f"status {status} is a success or a timeout", status in (b"201", b"500"))
+        cluster.stop(settle=False)
+    return f"status {status.decode()}"
+
+
 def socket_to(member):
     return socket.create_connection(("127.0.0.1", member.client_port), WAIT_S)
 
