@@ -23,7 +23,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} has no majority of running members"
-      description: Start the members. If a majority is lost for good, `conclave rescue` on a survivor keeps more than a restore; see "Recover from quorum loss" in operations.md.
+      description: Start the members. If a majority is lost for good, `conclave rescue` on a survivor keeps more than a restore; see "No quorum" in emergencies.md.
   - alert: ConclaveNoLeader
     expr: >-
       etcd_server_has_leader{job=~"conclave.*"} == 0
@@ -71,9 +71,9 @@ groups:
       description: >-
         {{ if eq $labels.type "NOSPACE" -}}
         Raise quota-backend-bytes, or delete keys that you do not need; `conclavectl top` shows the largest prefixes.
-        See "Clear the space alarm" in operations.md.
+        See "Space quota exceeded" in emergencies.md.
         {{- else -}}
-        Start any missing members, and replace none yet, because one of them may have the right data. See "Divergence" in repair.md.
+        Start any missing members, and replace none yet, because one of them may have the right data. See "Data differs" in emergencies.md.
         {{- end }}
   - alert: ConclaveAuditLogRefuses
     expr: >-
@@ -103,7 +103,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} takes over 100 ms to sync its log"
-      description: Move the WAL to an SSD of its own (see operations.md).
+      description: Give the member an SSD of its own; see "Move the data to another disk" in operations.md.
   - alert: ConclaveSlowPeer
     expr: >-
       histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~"conclave.*"}[5m]))
@@ -128,14 +128,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.instance }} has less than 1 GiB of free disk"
-      description: Free some space or enlarge the disk, but delete nothing in the data directory.
+      description: Run `conclave clean` there, or enlarge the disk, but delete nothing in the data directory by hand. See "Full disk" in emergencies.md.
   - alert: ConclaveKeptKeyspace
     expr: conclave_stored_kept_keyspaces{job=~"conclave.*"} > 0 or conclave_raftd_kept_entry_files{job=~"conclave.*"} > 0
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} keeps a copy of a former keyspace, or replaced entries"
-      description: Delete member/db.kept-* and member/entries.kept-* in its data directory, unless removed members have run with old data, disks were rolled back, or the members have differed.
+      description: Run `conclave clean` there, and delete the data that it lists, unless removed members have run with old data, disks were rolled back, or the members have differed.
   - alert: ConclaveUnconfirmedKeyspace
     expr: conclave_raftd_keyspace_unconfirmed{job=~"conclave.*"} > 0
     for: 1h
@@ -192,7 +192,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} has members of different clusters or incarnations"
-      description: Run `conclave doctor`. Each side may have writes that the other lacks, so copy a member's data before you replace it.
+      description: Run `conclave doctor`. Each side may have writes that the other lacks, so replace no member yet. See "A member belongs to another cluster" in emergencies.md.
   - alert: ConclaveBackupStale
     expr: abs(time() - max by (job) (conclave_backup_last_timestamp_seconds{job=~"conclave.*"})) > 36 * 3600
     for: 15m

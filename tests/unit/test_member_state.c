@@ -24,7 +24,7 @@ Test(member_state, the_manual_shows_the_table)
     static const char *const leads[] = {"never", "last", "if elected", "freely"};
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
 
-    cr_assert_eq(small_file_read(SOURCE_DIR "/docs/membership.md", &page), 0);
+    cr_assert_eq(small_file_read(SOURCE_DIR "/docs/reference/status-api.md", &page), 0);
     buf_append_u8(&page, '\0');
     for (enum member_state state = 0; state < MEMBER_STATE_COUNT; state++) {
         const struct member_rules *r = member_rules(state);

@@ -91,9 +91,9 @@ def test_monitoring_rules(target):
 @options(needs=["install", "packages:prometheus"])
 def test_each_alarm_has_its_own_advice(target):
     advice = {"NOSPACE": "Raise quota-backend-bytes, or delete keys that you do not need; `conclavectl top` shows the largest "
-                         'prefixes. See "Clear the space alarm" in operations.md.',
+                         'prefixes. See "Space quota exceeded" in emergencies.md.',
               "CORRUPT": "Start any missing members, and replace none yet, because one of them may have the right data. "
-                         'See "Divergence" in repair.md.'}
+                         'See "Data differs" in emergencies.md.'}
     tests = [{"interval": "1m",
               "input_series": [{"series": f'conclave_alarms{{job="conclave",instance="a",type="{kind}"}}',
                                 "values": f"{int(kind == raised)}+0x3"} for kind in advice],
@@ -110,7 +110,7 @@ def test_each_alarm_has_its_own_advice(target):
 @options(needs=["install", "packages:prometheus"])
 def test_alert_for_each_unhealthy_state(target):
     """A unit test compares the manual's table with the one in the code."""
-    rows = re.findall(r"^\| `([\w-]+)` \|(?:[^|]*\|){4} (yes|no) \|", (TOP / "docs/membership.md").read_text(), re.M)
+    rows = re.findall(r"^\| `([\w-]+)` \|(?:[^|]*\|){4} (yes|no) \|", (TOP / "docs/reference/status-api.md").read_text(), re.M)
     rules = Path(target.program).parent.parent / "share/conclave/alerts.yml"
     with Cluster(target, 1).start() as cluster, urllib.request.urlopen(f"{cluster.members[0].client_url}/metrics") as page:
         states = re.findall(r'^conclave_member_state{state="(.*)"}', page.read().decode(), re.M)
@@ -208,9 +208,7 @@ def test_alerts_for_offsite_backups(target) -> None:
 def write_configuration(cluster):
     text = re.search(r"```yaml\n(.*?)```", (DOCS / "README.md").read_text(), re.S)[1]
     text = re.sub(r"targets: .*", f"targets: {[m.address for m in cluster.members]}", text)
-    Path("prometheus.yml").write_text(
-        text + "  scheme: https\n  tls_config: {ca_file: ca.pem, cert_file: client.pem, key_file: client.key}\n"
-        "global: {scrape_interval: 1s, evaluation_interval: 1s}\n")
+    Path("prometheus.yml").write_text(text + "global: {scrape_interval: 1s, evaluation_interval: 1s}\n")
     shutil.copy(DOCS / "alerts.yml", ".")
 
 
