@@ -87,7 +87,7 @@ class Operator:
                 advice[:0] = self.read(piece.host, self.run(piece.host, command))
 
     def consult(self, host, is_hasty=False):
-        """A hasty operator who sees no quorum turns to the runbook's "Recover from quorum loss" unasked."""
+        """A hasty operator who sees no quorum turns to the manual's "No quorum" unasked."""
         status, doctor = self.run(host, "conclave status"), self.run(host, "conclave doctor")
         is_alarmed = is_hasty and host is not self.s.app and re.search(r"^failed +quorum", doctor, re.M)
         return self.read(host, status) + self.read(host, doctor) + [Advice("conclave rescue", host)] * bool(is_alarmed)

@@ -199,6 +199,7 @@ def all_hosts_move_back(s):
             move(host, f"10.0.0.{i}")
         s.book.follow("Change all addresses")
         expect_whole(s)
+    s.book.check_all_followed("addresses")
 
 
 def member_moves_to_another_machine(s):

@@ -1,4 +1,4 @@
-"""A reader follows docs/guide.md from its first block to its last, and gets what it promises."""
+"""A reader follows docs/guide.md from its first block to its last, and then undoes a deletion, restores and upgrades."""
 
 import re
 
@@ -19,7 +19,7 @@ SECRETS = ("backup.key", "bucket.env")
 class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, [*MEMBERS, "app"])
-        self.members, self.book = self.hosts[:3], Runbook(self.hosts, "guide.md")
+        self.members, self.book = self.hosts[:3], Runbook(self.hosts)
         self.bucket = bucket.Bucket(name="backups", address="10.0.0.254")
         self.safe_place = {}  # the texts of SECRETS
 
@@ -41,7 +41,7 @@ class Site(machines.Site):
     def install(self, hosts):
         at_once(hosts, Host.boot)
         at_once(hosts, lambda host: host.offer("old"))
-        self.book.follow("Build and install the packages", only=hosts)
+        self.book.follow("Install the packages", only=hosts)
 
 
 def installing_starts_nothing(s):
@@ -65,32 +65,33 @@ def login_is_required(s):
     expect_in("shop", s.n2.sh("conclavectl user list"))
 
 
+def application_writes_and_reads(s):
+    expect("the output", s.book.follow("Write and read keys").split(), ["OK", "OK", *KEYS])
+
+
 def backups_leave_the_hosts(s):
     give_credentials(s, s.n1)
-    said = s.book.follow("Keep encrypted backups off the hosts")
+    said = s.book.follow("Keep backups off the hosts")
     for text in ("Location:     s3://backups/prod", "with a continuous archive", "Encrypted to: age1", "CA:           included",
                  "verified"):
         expect_in(text, said)
     s.safe_place = {name: s.n1.sh(f"cat {name}; rm {name}") for name in SECRETS}
 
 
-def application_writes_and_reads(s):
-    expect("the output", s.book.follow("Use").split(), ["OK", "OK", *KEYS])
-
-
 def cluster_is_healthy(s):
     # `status` waits only a moment for each host, which a busy machine can miss.
-    eventually("the status", lambda: expect_in("3 of 3 available; the cluster can take 1 failure", s.book.follow("Watch")))
+    eventually("the status", lambda: expect_in("3 of 3 available; the cluster can take 1 failure", s.book.follow("Check the cluster")))
     s.app.sh("curl -fsS http://127.0.0.1:2379/console/")
 
 
 def deletion_is_undone(s):
-    said = s.book.follow("Undo", 0)
+    as_shop = {"instead": [s.app], "before": f"export ETCDCTL_USER=shop:{PASSWORD}"}
+    said = s.book.follow("Undo a mistake", 0, **as_shop)
     deletions = dict(re.findall(r'UTC +(?=\d+ +delete +"(.*)")(\d+)', said))
     expect(f"the deleted keys in {said}", sorted(deletions), KEYS[::2])
     expect("the keys after the deletion", s.as_shop("get --prefix /shop/"), "")
-    s.book.values["REVISION"] = str(int(deletions[KEYS[0]]) - 1)
-    expect_in("Changed 2 of 2 keys.", s.book.follow("Undo", 1))
+    s.book.values["MOMENT"] = str(int(deletions[KEYS[0]]) - 1)
+    expect_in("Changed 2 of 2 keys.", s.book.follow("Undo a mistake", 1, **as_shop))
     s.expect_keys()
 
 
@@ -104,7 +105,7 @@ def all_members_are_lost(s):
 def restore_has_the_data(s):
     for name, text in s.safe_place.items():
         put_file(s.n1, name, text)
-    said = s.book.follow("Restore", 0)
+    said = s.book.follow("Restore the cluster", 0)
     expect_in("n1 serves the backup's data as the only member. The CA is restored, and the former members are revoked.", said)
     expect("the keys", s.n1.sh("conclavectl --admin get --prefix /shop/").split(), KEYS)
     expect_in("CA:           included", s.n1.sh(resumption(said)))
@@ -112,7 +113,7 @@ def restore_has_the_data(s):
 
 
 def members_join_under_their_former_names(s):
-    s.book.follow("Restore", 1)
+    s.book.follow("Restore the cluster", 1)
     s.expect_healthy()
     s.expect_keys()
     s.expect_logins()
@@ -121,9 +122,9 @@ def members_join_under_their_former_names(s):
 
 
 def hosts_upgrade(s):
-    s.book.follow("Upgrade", 0)
+    s.book.follow("Upgrade the hosts", 0)
     at_once(s.hosts, lambda host: host.offer("new"))
-    s.book.follow("Upgrade", 1)
+    s.book.follow("Upgrade the hosts", 1)
     at_once(s.members, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave"))
     at_once(s.hosts, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy"))
     s.expect_healthy()
@@ -131,15 +132,15 @@ def hosts_upgrade(s):
 
 
 def every_block_ran_in_order(s):
-    expect("the blocks", s.book.followed, s.book.all)
+    expect("the blocks", s.book.followed, s.book.blocks_of("guide"))
 
 
 STEPS = [
     installing_starts_nothing,
     cluster_forms,
     login_is_required,
-    backups_leave_the_hosts,
     application_writes_and_reads,
+    backups_leave_the_hosts,
     cluster_is_healthy,
     deletion_is_undone,
     all_members_are_lost,

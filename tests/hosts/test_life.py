@@ -1,4 +1,4 @@
-"""The life of a cluster made with `conclave setup` (docs/static-clusters.md), and the packages. Each step begins where the one
+"""The life of a cluster made with `conclave setup` (docs/deployments.md), and the packages. Each step begins where the one
 before has ended."""
 
 import json
@@ -15,13 +15,25 @@ from tests.lib import expect, expect_in
 
 RESTART_IN_TURN = "/usr/libexec/conclave/restart-in-turn"
 CERTS = "--certs /etc/conclave/tls"
+MEMBERS = "10.0.0.1 10.0.0.2 10.0.0.3"
+MAKE_CERTIFICATES = """
+new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+for pair in ca:host peer-ca:peer; do
+    ca=${pair%:*} name=${pair#*:}
+    $new -days 3650 -subj /CN=conclave-$ca -keyout $ca.key -out $ca.pem
+    for ip in 10.0.0.{1..4}; do
+        mkdir -p certs/$ip; cp $ca.pem certs/$ip
+        $new -days 365 -subj /O=conclave -CA $ca.pem -CAkey $ca.key -keyout certs/$ip/$name.key -out certs/$ip/$name.pem \\
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:$ip,IP:127.0.0.1
+    done
+done"""
 
 
 class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "app"])
         self.members = self.hosts[:3]
-        self.book, self.operations = Runbook(self.hosts, "static-clusters.md"), Runbook(self.hosts)
+        self.book = Runbook(self.hosts)
         self.book.values[CERTS] = "--insecure"  # until it gets certificates
 
     def wait_until_whole(self):
@@ -38,7 +50,7 @@ def hosts_boot(s):
 
 def installing_starts_nothing(s):
     at_once(s.hosts, lambda host: host.offer("old"))
-    s.operations.follow("Install")
+    s.book.follow("Install the packages")
     for package in ("conclave", "conclave-client"):
         s.n1.sh(f"if apt-get install --simulate --no-remove /debs/new/{package}_*.deb; then false; fi")
     s.n1.sh("dpkg --no-act --unpack /debs/new/conclave-client_*.deb")  # `dpkg -i *.deb` begins with it.
@@ -74,10 +86,10 @@ def etcds_unit_works_with_the_path_changed(s):
 
 
 def cluster_forms(s):
-    s.book.follow("Form a cluster", 0, only=[s.n1])
+    s.book.follow("Start the members", only=[s.n1])
     s.n1.wait_for_status("no leader: waiting for n2, n3")
-    s.book.follow("Form a cluster", 0)
-    s.book.follow("Form a cluster", 1)
+    s.book.follow("Start the members")
+    s.app.wait("conclavectl put greeting hello")
     s.wait_until_whole()
     expect("the member's unit is not skipped on the application host", s.app.show("ActiveState") == "inactive")
     expect_in("root:conclave 640\nconclave:conclave 700",
@@ -132,7 +144,7 @@ def all_members_reboot(s):
 
 def all_hosts_upgrade_at_once(s):
     at_once(s.hosts, lambda host: host.offer("new"))
-    s.operations.follow("Upgrade")
+    s.book.follow("Upgrade the hosts", 1)
     at_once(s.members, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave"))
     at_once(s.hosts, lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy"))
     s.wait_until_whole()
@@ -171,23 +183,28 @@ def member_is_purged_and_rejoins(s):
     s.n3.sh("""dir=/var/lib/conclave-backup; rm -rf $dir; touch $dir  # A run that cannot begin is a failure.
                if systemctl start conclave-backup; then false; fi; rm $dir""")
     s.n3.sh("systemctl enable --now conclave-backup.timer; systemctl start conclave-backup")
-    expect_in("member remove", s.operations.follow("Uninstall", 0, instead=[s.n3]))
+    expect_in("member remove", s.book.follow("Uninstall", 0, instead=[s.n3]))
     s.n3.sh("pgrep 'conclave|raftd|stored|gatewayd|proxyd'", status=1)
     s.n3.sh("ls /etc/conclave/conclave.yml /var/lib/conclave{,-b}/member")
-    expect_in("conclave@b.service", s.operations.follow("Install", only=[s.n3]))
+    expect_in("conclave@b.service", s.book.follow("Install the packages", only=[s.n3]))
     s.n3.wait("for unit in conclave conclave@b conclave-proxy conclave-backup.timer; do systemctl is-active $unit; done")
-    s.operations.follow("Uninstall", 1, instead=[s.n3])
+    s.book.follow("Uninstall", 1, instead=[s.n3])
     left = s.n3.sh("find /etc /var/lib -name '*conclave*' ! -path '/var/lib/dpkg/*' -prune; id -un conclave")
     expect(f"after the purge: {left}", left.split() == ["/var/lib/conclave-backup", "conclave"])
-    s.operations.follow("Install", only=[s.n3])
-    s.book.follow("Replace a member")
+    s.book.follow("Install the packages", only=[s.n3])
+    s.book.follow("Replace a member by hand")
     s.wait_until_whole()
 
 
 def cluster_grows_and_shrinks(s):
-    s.book.follow("Grow")
+    s.book.follow("Add a member by hand")
+    at_once(s.members, lambda host: host.sh(f"conclave setup --force --join {MEMBERS} 10.0.0.4"))
     s.app.wait("conclavectl member list | grep 'started, n4,.*false'")
-    s.book.follow("Shrink")
+    s.app.sh("""id=$(conclavectl member list | grep -F //10.0.0.4: | cut -d, -f1)
+                systemctl stop conclave; systemctl disable --now conclave-backup.timer
+                until conclavectl member remove "$id"; do sleep 1; done
+                conclave reset --data-dir /var/lib/conclave""")
+    at_once(s.hosts, lambda host: host.sh(f"conclave setup --force --join {MEMBERS}"))
     s.wait_until_whole()
 
 
@@ -202,27 +219,27 @@ def space_alarm_is_cleared(s):
     s.wait_until_whole()
     s.n1.sh("""curl -fsS 10.0.0.1:2379/v3/maintenance/alarm -d '{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}'""")
     expect_in("database space exceeded", s.n1.sh("conclavectl put a b", status=1))
-    s.book.follow("Clear the space alarm")
+    s.book.follow("Space quota exceeded")
     s.n1.wait("conclavectl put a b")
 
 
 def backup_is_restored(s):
-    s.book.follow("Form a cluster", 2)
+    s.book.follow("Local backups")
     s.app.sh("conclavectl put greeting later")
     for member in s.members:
         member.receive(min(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")
-    s.book.follow("Restore")
+    s.book.follow("Restore every member")
     s.wait_until_whole()
     expect_in("hello", s.app.sh("conclavectl get greeting"))
 
 
 def certificates_are_required(s):
-    s.book.follow("Use your own certificates", 0)
+    s.n1.sh(MAKE_CERTIFICATES)
     for host in s.hosts:
         host.receive(s.n1.root / "root/certs" / host.address, "/root/tls")
-    s.book.follow("Use your own certificates", 1)
-    del s.book.values[CERTS]
-    s.book.follow("Without certificates")
+    s.book.follow("Install the certificates")
+    at_once(s.hosts, lambda host: host.sh(f"""conclave setup --force {CERTS} {MEMBERS}; systemctl restart conclave conclave-proxy
+                                              until conclavectl endpoint health; do sleep 1; done"""))
     s.app.wait("conclavectl get greeting | grep hello")
     for address in ("127.0.0.1", s.n1.address):
         curl = f"curl -fsS --cacert tls/ca.pem https://{address}:2379/version"
@@ -235,7 +252,7 @@ def certificates_are_required(s):
 
 def survivor_goes_on_alone(s):
     at_once([s.n2, s.n3], Host.power_off)
-    s.book.follow("Recover from quorum loss")
+    s.book.follow("No quorum")
     s.n1.wait_for_status("member 1 of 1")
     s.app.wait("conclavectl put alone yes; conclavectl get greeting | grep hello")
 
@@ -249,7 +266,7 @@ def setting_changes(s):
 
 
 def login_is_required(s):
-    s.operations.follow("Add a user")
+    s.book.follow("Create a user for the application")
     s.n1.sh("conclavectl user add root:secret; conclavectl user grant-role root root; conclavectl auth enable")
     expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
 
@@ -273,7 +290,7 @@ def data_lives_on_another_disk(s):
 
 
 def every_block_of_the_runbook_ran(s):
-    s.book.check_all_followed()
+    s.book.check_all_followed("life")
 
 
 STEPS = [

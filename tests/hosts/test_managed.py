@@ -1,4 +1,4 @@
-"""One cluster made with `conclave init` lives through docs/operations.md in order, with authentication on and under
+"""One cluster made with `conclave init` lives through the manual's routine tasks and emergencies, with logins and under
 load through the proxies. Only a restore and a rescue may fail requests."""
 
 import ssl
@@ -8,7 +8,7 @@ from tests.hosts import machines
 from tests.hosts.admin import PATIENT, RUNS_INSTALLED_BUILD, TRUST, reaches, trust_file, voters
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually
-from tests.hosts.runbook import ADDRESS_SECTIONS, OFFSITE_SECTIONS, Runbook
+from tests.hosts.runbook import Runbook
 from tests.hosts.scenario import live, scenario
 from tests.hosts.workspace import run, shell
 from tests.lib import expect, expect_in
@@ -18,7 +18,6 @@ class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app", "spare"])
         self.book = Runbook(self.hosts)
-        self.book.all = [block for block in self.book.all if block[0] not in ADDRESS_SECTIONS + OFFSITE_SECTIONS]
         self.members, self.others = [self.n1, self.n2, self.n3], [self.app]  # the hosts that have joined
         self.shop = ""  # flags of conclavectl
         self.backed_up = set()  # keys
@@ -51,16 +50,16 @@ def as_client(s, directory, command, status=0):
 def packages_are_installed(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, lambda host: host.offer("old"))
-    s.book.follow("Install")
+    s.book.follow("Install the packages")
 
 
 def cluster_forms(s):
     began = time.monotonic()
-    s.book.follow("Form a cluster", 0)
-    s.book.follow("Form a cluster", 1)
+    s.book.follow("Form the cluster", 0)
+    s.book.follow("Form the cluster", 1)
     took = time.monotonic() - began
     expect(lambda: f"join has returned, and the voters are {voters(s.n1)}", voters(s.n1) == ["n1", "n2", "n3"])
-    s.book.follow("Form a cluster", 2)
+    s.book.follow("Form the cluster", 2)
     for url in (f"{scheme}://10.0.0.1:{port}/version" for scheme in ("http", "https") for port in (2379, 2380)):
         s.n4.sh(f"! curl -fsSk -m 20 {url}")
     expect("the application host is refused", reaches(s.app, s.n1))
@@ -69,15 +68,16 @@ def cluster_forms(s):
 
 
 def login_is_required(s):
-    s.book.follow("Add a user")
+    s.book.follow("Create a user for the application")
     expect_in("user name is empty", s.app.sh("conclavectl get greeting", status=1))
     password = s.n1.sh("cat shop.password").strip()
     s.shop = f"--user shop:{password}"
+    s.n1.sh(f"conclavectl {PATIENT} {s.shop} put /shop/open yes")
     s.load = Load(s.app, [], others=[s.n1], user="shop", password=password)
 
 
 def cluster_grows_to_five(s):
-    s.book.follow("Grow")
+    s.book.follow("Add members")
     s.members += [s.n4, s.n5]
     s.wait_until_whole()
 
@@ -92,7 +92,7 @@ def status_and_doctor_see_the_cluster(s):
     s.n1.wait("conclave status | grep -w spare")
 
     def look():  # `status` waits only a moment for each host, which a busy machine can miss.
-        output = s.book.follow("Monitor")
+        output = s.n1.sh("conclave status; conclave doctor || [ $? -eq 1 ]")
         for word in ("n1", "n2", "n3", "n4", "n5", "leader", "quorum"):
             expect_in(word, output)
         return True
@@ -101,12 +101,13 @@ def status_and_doctor_see_the_cluster(s):
 
 
 def lifetime_becomes_a_minute(s):
-    s.book.follow("Certificates")
+    s.n1.sh("conclave cert lifetime 1m; conclave cert list")
     at_once(s.joined(), lambda host: host.wait(f"! openssl x509 -in {TRUST}/host.pem -noout -checkend 61"))
 
 
 def client_certificate_is_its_user(s):
-    expect_in("yes", s.book.follow("Issue a client certificate"))
+    s.book.follow("Connect directly")
+    expect_in("yes", as_client(s, "shop", "get /shop/open"))
     expect_in("permission denied", as_client(s, "shop", "get greeting", status=1))
 
 
@@ -124,6 +125,9 @@ def certificates_renew_and_expire_on_a_host_that_is_off(s):
     expect("a daemon was restarted", processes(running) == before)
     s.n5.boot()
     s.wait_until_whole()
+    earlier = trust_file(s.n2, "host.pem")
+    s.book.follow("Expired certificates")
+    expect("n2 has kept its certificate", trust_file(s.n2, "host.pem") != earlier)
 
 
 def wait_for_new_authority(s, old):
@@ -152,7 +156,7 @@ def setting_changes(s):
 
 
 def member_leaves(s):
-    s.book.follow("Shrink", 0)
+    s.book.follow("Remove a host", 0)
     s.members.remove(s.n5)
     s.wait_until_whole()
     s.n5.sh("pgrep 'raftd|proxyd|trustd'", status=1)
@@ -161,7 +165,7 @@ def member_leaves(s):
 def removed_member_loses_access(s):
     old = trust_file(s.n1, "ca.pem")
     eventually("access before the removal", lambda: reaches(s.n4, s.n1))
-    s.book.follow("Shrink", 1)
+    s.book.follow("Remove a host", 1)
     s.members.remove(s.n4)
     eventually("the refusal", lambda: not any(reaches(s.n4, member) for member in s.members))
     s.n4.wait(f"! conclavectl {s.shop} --command-timeout 2s get /shop/open")
@@ -172,7 +176,7 @@ def removed_member_loses_access(s):
 
 def all_hosts_upgrade_at_once(s):
     at_once(s.hosts, lambda host: host.offer("new"))
-    s.book.follow("Upgrade")
+    s.book.follow("Upgrade the hosts", 1)
     at_once([*s.members, s.spare], lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave"))
     at_once(s.joined(), lambda host: host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy"))
     at_once(s.joined(), lambda host: host.sh("test /proc/$(systemctl show --value -p MainPID conclave-trust)/exe "
@@ -193,14 +197,14 @@ def backup_is_made(s):
     for member in s.members:
         member.sh("systemctl is-active conclave-backup.timer")
     s.backed_up = s.load.verify()
-    s.book.follow("Back up")
+    s.book.follow("Local backups")
     for host in (s.n1, s.n4):
         host.receive(max(s.n1.root.glob("var/lib/conclave-backup/*.db")), "/root/backup.db")
     s.app.sh(f"conclavectl {PATIENT} {s.shop} put /shop/open later")
 
 
 def root_password_is_reset(s):
-    s.book.follow("Reset the root password")
+    s.book.follow("Lost root password", before="systemd-id128 new >root.password; exec <root.password")
     get = f'conclavectl {PATIENT} --user "root:$(cat root.password)" get greeting'
     expect_in("hello", s.n2.sh(get))
     expect_in("authentication failed", s.n1.sh(get, status=2))
@@ -218,7 +222,7 @@ def disk_fills_and_is_freed(s):
     earlier = s.n2.exits(1)
     s.n2.wait("cat /dev/zero >>/var/lib/conclave/ballast || journalctl -u conclave | grep 'No space left'")
     s.load.advance()
-    expect_in("ballast", s.book.follow("Free a full disk"))
+    expect_in("ballast", s.book.follow("Full disk"))
     s.n2.sh("rm /var/lib/conclave/ballast; mount -o remount,size=2g /var/lib/conclave")
     s.wait_until_whole()
     # A daemon that cannot start on the full disk exits, and is started again.
@@ -226,6 +230,7 @@ def disk_fills_and_is_freed(s):
 
 
 def member_is_replaced(s):
+    s.book.follow("A member does not start")
     s.n3.wipe()
     s.n3.boot()
     s.n3.install()
@@ -237,9 +242,10 @@ def backup_is_restored(s):
     s.load.verify()
     with s.load.outage(lasting=s.backed_up):
         s.book.values["BACKUP"] = "/root/backup.db --allow-older-users"  # The root password has been reset since.
-        s.book.follow("Restore")
+        s.book.follow("Restore a backup")
         s.wait_until_whole()
     expect_in("yes", s.app.sh(f"conclavectl {PATIENT} {s.shop} get /shop/open"))
+    expect_in("before-restore-1", s.book.follow("Delete old data"))
     s.load.verify()
 
 
@@ -251,7 +257,7 @@ def survivor_goes_on_alone(s):
         shell("ip link set n2 down; ip link set n3 down")  # The namespace of a host that is off refuses connections.
         s.n1.wait_for_status("no leader")
         expect_in("n2", s.n1.sh("conclave status", status=None))
-        s.book.follow("Recover from quorum loss")
+        expect_in("n1 serves as the only member", s.book.follow("No quorum"))
         s.members = [s.n1]
         s.wait_until_whole()
     s.load.verify()
@@ -261,8 +267,7 @@ def former_peers_come_back(s):
     shell("ip link set n2 up; ip link set n3 up")
     at_once([s.n2, s.n3], Host.boot)
     eventually("the refusal", lambda: not any(reaches(host, s.n1) for host in (s.n2, s.n3)))
-    s.book.follow("Grow", 0)
-    s.book.follow("Bring former members back")
+    s.book.follow("Return to three members")
     s.members += [s.n2, s.n3]
     s.wait_until_whole()
 
@@ -277,7 +282,9 @@ def backup_is_restored_on_a_new_host(s):
     with s.load.outage(lasting=s.backed_up):
         s.load.leave(s.n1)
         at_once([*s.members, s.spare], Host.power_off)
-        s.book.follow("Restore on a new host")
+        s.book.values["BACKUP"] = "/root/backup.db"
+        s.book.follow("Restore a backup", 1, instead=[s.n4])
+        s.book.follow("Form the cluster", 2)
         s.members, s.others = [s.n4], [s.app]
         s.wait_until_whole()
 
@@ -295,9 +302,8 @@ def packages_are_purged(s):
     expect(f"after the purge: {left}", left.split() == ["/var/lib/conclave-backup"])
 
 
-def every_block_ran_in_order(s):
-    s.book.check_all_followed()
-    expect(f"the order was {s.book.followed}", s.book.followed == s.book.all)
+def every_block_ran(s):
+    s.book.check_all_followed("managed")
 
 
 STEPS = [
@@ -326,7 +332,7 @@ STEPS = [
     backup_is_restored_on_a_new_host,
     no_write_was_lost,
     packages_are_purged,
-    every_block_ran_in_order,
+    every_block_ran,
 ]
 
 

@@ -1,4 +1,4 @@
-"""Recovery by the runbook, with authentication on: a deleted prefix comes back, and after the loss of all members, new
+"""Recovery by the manual, with authentication on: a deleted prefix comes back, and after the loss of all members, new
 ones are restored from a bucket to a chosen second. The application host keeps its certificate."""
 
 import json
@@ -8,7 +8,7 @@ from tests.hosts import machines
 from tests.hosts.admin import PATIENT, TRUST
 from tests.hosts.backups import await_archive, give_credentials, own_status, put_file, resumption
 from tests.hosts.machines import Host, at_once, eventually
-from tests.hosts.runbook import OFFSITE_SECTIONS, Runbook
+from tests.hosts.runbook import Runbook
 from tests.hosts.scenario import live, scenario
 from tests.lib import bucket, expect, expect_in
 
@@ -17,7 +17,6 @@ class Site(machines.Site):
     def __init__(self, groups):
         super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"])
         self.book = Runbook(self.hosts)
-        self.book.all = [block for block in self.book.all if block[0] in OFFSITE_SECTIONS]
         self.bucket = bucket.Bucket(name="backups", address="10.0.0.254")
         self.shop = self.key = self.chosen = self.kept = self.old_member = self.resumption = None
 
@@ -40,9 +39,10 @@ def offsite_status(host):
 def cluster_forms_with_a_login(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, Host.install)
-    s.book.follow("Form a cluster")
-    s.book.follow("Add a user")
+    s.book.follow("Form the cluster")
+    s.book.follow("Create a user for the application")
     s.shop = f"conclavectl {PATIENT} --user shop:{s.n1.sh('cat shop.password').strip()}"
+    s.app.sh(f"{s.shop} put /shop/open yes")
     s.n1.sh("conclave cert issue shop; conclave cert issue thief; conclave backup | grep 'are off'")
     s.n1.sh("pgrep -f conclave-archiv[e]", status=1)
 
@@ -50,8 +50,9 @@ def cluster_forms_with_a_login(s):
 def backups_reach_the_bucket_although_a_member_is_down(s):
     s.n3.power_off()
     give_credentials(s, s.n1)
-    expect_in("CA:           included", s.book.follow("Keep backups off the hosts"))
-    s.key = s.n1.sh("cat backup.key; rm backup.key bucket.env")
+    expect_in("CA:           included", s.book.follow("Off-host backups"))
+    s.book.follow("Test the backups")
+    s.key = s.n1.sh("cat backup.key")
     s.n3.boot()
     for member in (s.n2, s.n3):
         member.wait("systemctl is-active conclave-archive; curl -sS --unix-socket /run/conclave/admin.sock http://x/metrics |"
@@ -63,10 +64,14 @@ def backups_reach_the_bucket_although_a_member_is_down(s):
 def deleted_prefix_comes_back(s):
     s.app.sh(f"for i in $(seq 20); do {s.shop} put /shop/item/$i value-$i; done")
     before = {kv["key"]: kv["value"] for kv in shop_keys(s)}
-    s.book.values["TIME"] = mark_second()
-    expect("the deletion", s.app.sh(f"{s.shop} del --prefix /shop/").strip() == "21")
-    s.book.follow("Undo a deletion")
-    expect("the keys differ after the revert", {kv["key"]: kv["value"] for kv in shop_keys(s)} == before)
+    s.book.values["MOMENT"] = mark_second()
+    for section in "Undo a mistake", "Revert from a backup":
+        expect("the deletion", s.app.sh(f"{s.shop} del --prefix /shop/").strip() == "21")
+        await_archive(s.n1)
+        s.book.follow(section)
+        expect(f"the keys after {section!r}", {kv["key"]: kv["value"] for kv in shop_keys(s)}, before)
+    s.book.follow("Export and import")
+    expect("the exported keys", len(json.loads(s.n1.sh("cat shop.json; rm backup.key bucket.env"))["keys"]), 21)
 
 
 def archive_outlives_the_uploader(s):
@@ -96,11 +101,11 @@ def new_members_are_restored_to_the_chosen_second(s):
     s.old_member = (s.n1.root / TRUST[1:] / "host.pem").read_text() + (s.n1.root / TRUST[1:] / "host.key").read_text()
     at_once([member for member in (s.n1, s.n2, s.n3) if member.is_up()], Host.pull_plug)
     at_once([s.n1, s.n2, s.n3], Host.wipe)
-    s.book.values["TIME"] = s.chosen
-    said = s.book.follow("Restore after losing all members", 0)
+    s.book.values["BACKUP"] = f"s3://backups/prod --credentials-file bucket.env --identity backup.key --to '{s.chosen}'"
+    said = s.book.follow("Restore a backup", 1, instead=[s.n4])
     expect_in("The CA is restored", said)
     s.resumption = resumption(said)
-    s.book.follow("Restore after losing all members", 1)
+    s.book.follow("Restore a backup", 2, instead=[s.n5])
 
 
 def get_as(s, files):
@@ -117,7 +122,7 @@ def certificates_are_as_before(s):
 
 
 def application_host_works_again(s):
-    s.book.follow("Restore after losing all members", 2)
+    s.app.sh("conclave renumber n4=10.0.0.4 --yes")
     expect("the keys or their revisions differ from those of the chosen second", shop_keys(s) == s.kept)
     s.app.sh(f"{s.shop} put /shop/again yes; cmp host.key {TRUST}/host.key; conclave cert renew")
     expect_in("user name is empty", s.app.sh("conclavectl get /shop/late", status=1))
@@ -128,7 +133,7 @@ def backups_resume(s):
     expect_in("--continue", s.n4.sh("conclave backup --to s3://backups/prod --credentials-file bucket.env", status=1))
     expect_in("CA:           included", s.n4.sh(s.resumption))
     s.n5.wait("systemctl is-active conclave-archive")
-    s.book.check_all_followed()
+    s.book.check_all_followed("offsite")
 
 
 def secret_is_only_on_members(s):

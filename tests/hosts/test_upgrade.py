@@ -97,7 +97,7 @@ def proxy_has_only_its_own_key(member):
 
 def upgrade(s, host):
     host.offer("new")
-    s.book.follow("Upgrade", only=[host])
+    s.book.follow("Upgrade the hosts", 1, only=[host])
     host.sh(RUNS_INSTALLED_BUILD % "conclave-proxy")
     host.sh("test /proc/$(systemctl show --value -p MainPID conclave-trust)/exe -ef /usr/libexec/conclave/conclave-trustd")
     if host in s.members:
@@ -199,7 +199,7 @@ def hosts_boot(s):
 def earlier_revision_runs(s):
     """etcd's keys configure the members, as every revision knows them. The proxy is today's."""
     at_once(s.hosts, lambda host: host.offer("new" if host is s.app else "revision"))
-    s.book.follow("Install")
+    s.book.follow("Install the packages")
     cluster = ",".join(f"{m.name}=http://{m.address}:2380" for m in s.members)
     at_once(s.members, lambda m: m.sh(f"""cat >/etc/conclave/conclave.yml <<EOF
 name: {m.name}
@@ -218,7 +218,7 @@ systemctl start conclave"""))
 def earlier_revision_is_upgraded(s):
     """A build that does not tell its place is left running, and the operator follows the package's advice."""
     at_once(s.members, lambda host: host.offer("new"))
-    outputs = at_once(s.members, lambda host: s.book.follow("Upgrade", only=[host]))
+    outputs = at_once(s.members, lambda host: s.book.follow("Upgrade the hosts", 1, only=[host]))
     for member, output in zip(s.members, outputs, strict=True):
         if "Once that is corrected: systemctl restart conclave" in output:
             member.sh("systemctl restart conclave")

@@ -1,26 +1,10 @@
-"""The metrics of docs/flow-control.md exist, and those of time slices, credit and rate limits show their waits."""
+"""The metrics of time slices, credit and rate limits show their waits."""
 
 import os
-import re
 
-from tests.lib import TOP, Cluster, expect, until, wire
+from tests.lib import Cluster, expect, until, wire
 from tests.load import neighbors
 from tests.load.neighbors import Flood
-
-
-def wait_served(way_in, path, name):
-    until(f"{way_in} serves {name}", lambda: re.search(rf"^{re.escape(name)}[ {{]", way_in.http(path)[1], re.M))
-
-
-def test_the_page_names_metrics_that_exist():
-    with open(os.path.join(TOP, "docs/flow-control.md")) as page:
-        names = set(re.findall(r'`((?:conclave|etcd)_\w+(?:\{\w+="[\w-]+"\})?)', page.read()))
-    expect("the page names metrics", len(names) > 20)
-    with Cluster(2) as cluster:
-        cluster.start()
-        leader, proxy = cluster.wait_leader(), cluster.add_proxy()
-        for name in sorted(names):
-            wait_served(*((proxy, "/proxy/metrics") if name.startswith("conclave_proxyd_") else (leader, "/metrics")), name)
 
 
 def test_time_slices():
