@@ -29,7 +29,7 @@ def command_of(language, folder):
 
 
 @options(cases=list(NEEDS), needs=lambda language: ["install", *NEEDS[language]], timeout_s=900)
-def test_program_logs_in(target, language):
+def test_program_logs_in(language, target):
     with Site(target, 1) as site:
         folder, member, proxy = Path(site.dir), site.founders[0], site.add("app", "proxy")
         command, client = command_of(language, folder), Path(site.add("shop", "client").trust)
