@@ -36,14 +36,15 @@ KINDS = {
 
 def parse(text):
     import yaml  # The runner imports this file before it installs the package.
-    return [document for document in yaml.safe_load_all(text) if document]
+    return [document for document in yaml.load_all(text, yaml.CSafeLoader) if document]
 
 
 def helm(*arguments, kubeconfig=os.devnull, values=None):
     """The values are given as a file, whose numbers helm reads as floats. It can reach no server but that of kubeconfig."""
     with tempfile.TemporaryDirectory() as home:
+        env = {"HOME": home, "KUBECONFIG": str(kubeconfig), "GOGC": "off"}  # It ends before its garbage matters.
         return subprocess.run([HELM, *arguments, "--namespace", NAMESPACE, "--values", "-"], input=json.dumps(values or {}),
-                              env={"HOME": home, "KUBECONFIG": str(kubeconfig)}, capture_output=True, text=True, check=False)
+                              env=env, capture_output=True, text=True, check=False)
 
 
 def annotation(one, name):
