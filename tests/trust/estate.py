@@ -447,7 +447,7 @@ class Estate:
 
     def __init__(self, lifetime_s=0, prefix=PREFIX, driver=None):
         self.prefix = prefix
-        self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
+        self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-", dir=os.environ.get("CLUSTER_TEST_DIR"))), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port, self.connections, self.removed = free_port(), set(), {}
         self.auth_token, self.jwt_key, self.view_fails = "simple", None, False

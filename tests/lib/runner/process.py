@@ -20,6 +20,7 @@ from .. import network, processes
 from ..checks import Failure, Race, Skip, current_waits
 from ..definition import describe, lines_of_tests
 from ..places import LOGS, TESTS
+from . import storage
 
 PASS_STATUS, SKIP_STATUS = 76, 77  # Not 0, which code under test may exit with too early.
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -39,6 +40,7 @@ def _prepare(test):
             del os.environ[name]
         # No test depends on the system's CAs, and loading them is most of what the start of a daemon costs.
         os.environ["SSL_CERT_FILE"] = os.devnull
+        storage.choose(test.name)
     os.environ["CONCLAVE_RELEASED"] = " ".join(test.releases)
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(DESCRIPTORS, hard), hard))
