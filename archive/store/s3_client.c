@@ -341,19 +341,11 @@ static enum io_code code_of_status(long status)
     return status == 401 || status == 403 ? IO_DENIED : IO_FAILED;
 }
 
-/* free() */
-static char *quote_element(const struct s3_client *c, const struct buf *body, const char *name)
-{
-    CLEANUP(freep) char *text = xml_text(buf_bytes(body), name);
-
-    return quote(c->target, text);
-}
-
 static int fail_response(struct s3_client *c, struct s3_response *response, struct io_error *e)
 {
-    CLEANUP(freep) char *name = quote_element(c, &response->body, "Code");
-    CLEANUP(freep) char *message = quote_element(c, &response->body, "Message");
-    CLEANUP(freep) char *region = quote_element(c, &response->body, "Region");
+    CLEANUP(freep) char *name = quote(c->target, xml_text(response->xml, "Code"));
+    CLEANUP(freep) char *message = quote(c->target, xml_text(response->xml, "Message"));
+    CLEANUP(freep) char *region = quote(c->target, xml_text(response->xml, "Region"));
     struct known_error known = {.code = code_of_status(response->status)};
     long status = response->status;
 
@@ -392,12 +384,15 @@ static int attempt(struct s3_client *c, struct s3_response *response, struct io_
     CURLcode code = transfer(c, response);
 
     response->code[0] = '\0';
+    xml_free(TAKE(response->xml));
     c->has_response = code == CURLE_OK;
     if (code != CURLE_OK)
         return fail_transfer(c, code, e);
     note_versions(c);
+    if (response->status / 100 != 2 || result != NULL)
+        response->xml = xml_parse(buf_bytes(&response->body));
     /* S3 sends 200 before it completes an upload, and then an error as the body. */
-    if (response->status / 100 != 2 || (result && !xml_has(buf_bytes(&response->body), result)))
+    if (response->status / 100 != 2 || (result && !xml_is(response->xml, result)))
         return fail_response(c, response, e);
     outage_record_contact();
     return 0;

@@ -23,7 +23,8 @@ struct s3_request {
 struct s3_response {
     long status; /* 0: none */
     struct buf body;
-    char code[64]; /* S3's name of the error, or "" */
+    struct xml *xml; /* the body of an error or of a request with `result`, or NULL */
+    char code[64];   /* S3's name of the error, or "" */
 };
 
 struct s3_client;
@@ -32,7 +33,7 @@ struct s3_client *s3_client_new(const struct s3_target *target, const struct sto
                                 struct io_error *e);
 void s3_client_free(struct s3_client *c); /* NULL is fine */
 
-/* Returns 0 for a success, or -1. `response` is zeroed or reused, and the caller frees its body. */
+/* Returns 0 for a success, or -1. `response` is zeroed or reused, and the caller frees `body` and `xml`. */
 int s3_client_call(struct s3_client *c, const struct s3_request *r, struct s3_response *response,
                    struct io_error *e);
 /* Of the last response; "" if it has none. Valid until the next call of any function here. */

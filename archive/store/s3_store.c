@@ -36,6 +36,7 @@ static char *key_of(const struct s3_store *s, const char *name)
 static void response_fini(struct s3_response *r)
 {
     buf_fini(&r->body);
+    xml_free(TAKE(r->xml));
 }
 
 static int fail_protocol(const struct s3_store *s, const char *what, struct io_error *e)
@@ -133,7 +134,7 @@ static int put_in_parts(struct upload *u, struct source *data, struct io_error *
 
     if (s3_client_call(u->store->client, &begin, &u->response, e) < 0)
         return -1;
-    u->id = xml_text(buf_bytes(&u->response.body), "UploadId");
+    u->id = xstrdup(xml_text(u->response.xml, "UploadId"));
     if (*u->id == '\0')
         return fail_protocol(u->store, "it named no UploadId", e);
     has_all_parts = send_parts(u, data, e) == 0;
@@ -262,19 +263,10 @@ static int s3_remove(struct store *store, const char *name, struct io_error *e)
 
 /* ---- listings ---- */
 
-static bool is_truncated(struct bytes page)
-{
-    CLEANUP(freep) char *text = xml_text(page, "IsTruncated");
-
-    return strcmp(text, "true") == 0;
-}
-
 /* 0 if it is missing. */
-static int64_t time_ms_of(struct bytes xml, const char *name)
+static int64_t time_ms_of(const struct xml *xml, const char *name)
 {
-    CLEANUP(freep) char *text = xml_text(xml, name);
-
-    return go_text_read_time(text) / 1000000;
+    return go_text_read_time(xml_text(xml, name)) / 1000000;
 }
 
 /* Returns 1 if more pages follow, 0 for the last one, or -1. */
@@ -285,15 +277,15 @@ static int fetch_page(struct s3_store *s, const char *query, const char *result,
 
     if (s3_client_call(s->client, &r, response, e) < 0)
         return -1;
-    return is_truncated(buf_bytes(&response->body));
+    return strcmp(xml_text(response->xml, "IsTruncated"), "true") == 0;
 }
 
 /* Replaces a position in a listing by the page's element `name`, and says whether it has moved. */
-static bool advance(char **position, struct bytes page, const char *name)
+static bool advance(char **position, const struct xml *page, const char *name)
 {
     CLEANUP(freep) char *old = *position;
 
-    *position = xml_text(page, name);
+    *position = xstrdup(xml_text(page, name));
     return **position != '\0' && (old == NULL || strcmp(old, *position) != 0);
 }
 
@@ -322,14 +314,14 @@ static int compare_objects(const void *a, const void *b)
     return strcmp(((const struct store_object *)a)->name, ((const struct store_object *)b)->name);
 }
 
-static void read_page(const struct s3_store *s, const struct store_listing *l, struct bytes xml,
-                      struct listed *ret)
+static void read_page(const struct s3_store *s, const struct store_listing *l,
+                      const struct xml *xml, struct listed *ret)
 {
-    struct bytes item;
+    const struct xml *item = NULL;
 
-    while (xml_next(&xml, "Contents", &item)) {
-        CLEANUP(freep) char *key = xml_text(item, "Key");
-        CLEANUP(freep) char *size = xml_text(item, "Size");
+    while ((item = xml_next(xml, item, "Contents")) != NULL) {
+        const char *key = xml_text(item, "Key");
+        const char *size = xml_text(item, "Size");
         const char *name = starts_with(key, s->target.prefix) ? key + strlen(s->target.prefix) : "";
 
         if (!store_name_is_valid(name) || !starts_with(name, l->prefix))
@@ -360,10 +352,10 @@ static int read_pages(struct s3_store *s, const struct store_listing *l, const c
         more = fetch_page(s, (char *)query.data, "ListBucketResult", &response, e);
         if (more < 0)
             return -1;
-        read_page(s, l, buf_bytes(&response.body), ret);
+        read_page(s, l, response.xml, ret);
         if (!more)
             return 0;
-        if (!advance(&token, buf_bytes(&response.body), "NextContinuationToken") ||
+        if (!advance(&token, response.xml, "NextContinuationToken") ||
             strcmp(token, earlier_token) == 0)
             return fail_protocol(s, "its listing does not continue", e);
         if ((page & (page - 1)) == 0) { /* Brent's method finds a cycle of any length. */
@@ -408,16 +400,16 @@ static int s3_list(struct store *store, const struct store_listing *l, struct io
 }
 
 /* An upload of unknown age counts as new. */
-static int abort_old_uploads(struct s3_store *s, struct bytes xml, const char *prefix,
+static int abort_old_uploads(struct s3_store *s, const struct xml *xml, const char *prefix,
                              unsigned int age_s, struct io_error *e)
 {
     CLEANUP(response_fini) struct s3_response response = {0};
     int64_t now_s = s3_client_date(s->client);
-    struct bytes item;
+    const struct xml *item = NULL;
 
-    while (xml_next(&xml, "Upload", &item)) {
-        CLEANUP(freep) char *key = xml_text(item, "Key");
-        CLEANUP(freep) char *id = xml_text(item, "UploadId");
+    while ((item = xml_next(xml, item, "Upload")) != NULL) {
+        const char *key = xml_text(item, "Key");
+        const char *id = xml_text(item, "UploadId");
         int64_t begun_s = time_ms_of(item, "Initiated") / 1000;
 
         if (!starts_with(key, prefix) || *key == '\0' || *id == '\0' ||
@@ -451,10 +443,10 @@ static int s3_clean(struct store *store, const char *start, unsigned int age_s, 
             s3_query_add(&query, "upload-id-marker", id);
         s3_query_add(&query, "uploads", "");
         more = fetch_page(s, (char *)query.data, "ListMultipartUploadsResult", &response, e);
-        if (more < 0 || abort_old_uploads(s, buf_bytes(&response.body), prefix, age_s, e) < 0)
+        if (more < 0 || abort_old_uploads(s, response.xml, prefix, age_s, e) < 0)
             return -1;
-        has_new_key = advance(&key, buf_bytes(&response.body), "NextKeyMarker");
-        has_new_id = advance(&id, buf_bytes(&response.body), "NextUploadIdMarker");
+        has_new_key = advance(&key, response.xml, "NextKeyMarker");
+        has_new_id = advance(&id, response.xml, "NextUploadIdMarker");
         if (more && !has_new_key && !has_new_id)
             return fail_protocol(s, "its listing does not continue", e);
     } while (more);

@@ -1,105 +1,120 @@
 /* See xml.h. */
 #include "archive/store/xml.h"
 
+#include <ctype.h>
+#include <expat.h>
 #include <stdlib.h>
-#include "lib/util/text/text.h"
-#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
-static const struct {
-    const char *entity;
-    char c;
-} entities[] = {{"&amp;", '&'}, {"&lt;", '<'}, {"&gt;", '>'}, {"&quot;", '"'}, {"&apos;", '\''}};
+enum { ELEMENTS_MAX = 1 << 19 }; /* A page of a listing has about 10,000. */
 
-static const uint8_t *find(const uint8_t *from, const uint8_t *end, const char *text)
+struct xml {
+    char *name;
+    struct buf text; /* If there is any, a NUL follows it. */
+    size_t parent, descendant_count;
+};
+
+struct reading {
+    XML_Parser parser;
+    struct xml *all;
+    size_t count, open;
+};
+
+static void on_start(void *user, const char *name, const char **attributes)
 {
-    return memmem(from, (size_t)(end - from), text, strlen(text));
+    struct reading *r = user;
+
+    if ((r->count & (r->count + 1)) == 0)
+        r->all = xreallocarray(r->all, 2 * r->count + 1, sizeof(*r->all));
+    r->all[r->count] = (struct xml){.name = xstrdup(name), .parent = r->open};
+    r->open = r->count++;
+    if (r->count > ELEMENTS_MAX)
+        XML_StopParser(r->parser, XML_FALSE);
 }
 
-bool xml_next(struct bytes *rest, const char *name, struct bytes *ret)
+static void on_end(void *user, const char *name)
 {
-    CLEANUP(freep) char *opening = xasprintf("<%s", name);
-    CLEANUP(freep) char *closing = xasprintf("</%s>", name);
-    const uint8_t *at = rest->data, *end, *stop;
+    struct reading *r = user;
 
-    if (rest->len == 0)
-        return false;
-    end = at + rest->len;
-    do {
-        at = find(at, end, opening);
-        if (at == NULL || (at += strlen(opening)) == end)
-            return false;
-    } while (*at != '>' && *at != '/' && *at > ' ');
-    at = find(at, end, ">");
-    if (at == NULL)
-        return false;
-    if (at[-1] == '/') {
-        *ret = BYTES_EMPTY;
-        stop = at + 1;
-    } else {
-        stop = find(++at, end, closing);
-        if (stop == NULL)
-            return false;
-        *ret = bytes_of(at, (size_t)(stop - at));
-        stop += strlen(closing);
+    r->all[r->open].descendant_count = r->count - r->open - 1;
+    r->open = r->all[r->open].parent;
+}
+
+static void on_text(void *user, const char *text, int len)
+{
+    struct reading *r = user;
+
+    buf_append(&r->all[r->open].text, text, (size_t)len);
+    *buf_reserve(&r->all[r->open].text, 1) = '\0';
+}
+
+/* S3 sends no DTD, and the entities of one could expand to many times the response. */
+static void on_doctype(void *user, const char *name, const char *system_id, const char *public_id,
+                       int has_subset)
+{
+    XML_StopParser(((struct reading *)user)->parser, XML_FALSE);
+}
+
+struct xml *xml_parse(struct bytes document)
+{
+    struct reading r = {.parser = XML_ParserCreate(NULL)};
+    enum XML_Status status;
+
+    if (r.parser == NULL)
+        return NULL;
+    /* Some servers send spaces while they complete an upload, even before the XML declaration. */
+    while (document.len > 0 && isspace(*document.data))
+        document = bytes_of(document.data + 1, document.len - 1);
+    XML_SetUserData(r.parser, &r);
+    XML_SetElementHandler(r.parser, on_start, on_end);
+    XML_SetCharacterDataHandler(r.parser, on_text);
+    XML_SetStartDoctypeDeclHandler(r.parser, on_doctype);
+    status = XML_Parse(r.parser, (const char *)document.data, (int)document.len, XML_TRUE);
+    XML_ParserFree(r.parser);
+    if (status == XML_STATUS_OK || r.all == NULL)
+        return r.all;
+    r.all->descendant_count = r.count - 1;
+    xml_free(r.all);
+    return NULL;
+}
+
+void xml_free(struct xml *root)
+{
+    for (size_t i = 0; root != NULL && i <= root->descendant_count; i++) {
+        free(root[i].name);
+        buf_fini(&root[i].text);
     }
-    *rest = bytes_of(stop, (size_t)(end - stop));
-    return true;
+    free(root);
 }
 
-bool xml_has(struct bytes xml, const char *name)
+bool xml_is(const struct xml *element, const char *name)
 {
-    struct bytes content;
-
-    return xml_next(&xml, name, &content);
+    return element != NULL && strcmp(element->name, name) == 0;
 }
 
-/* Appends one character, and returns the text after it. */
-static const char *decode(const char *at, struct buf *to)
+const struct xml *xml_next(const struct xml *outer, const struct xml *previous, const char *name)
 {
-    if (starts_with(at, "&#")) {
-        bool is_hex = at[2] == 'x';
-        char *end;
-        unsigned long rune = strtoul(at + 2 + is_hex, &end, is_hex ? 16 : 10);
+    const struct xml *at = previous != NULL ? previous : outer;
 
-        if (*end == ';' && rune > 0 && rune <= 0x10ffff) {
-            utf8_append(to, (uint32_t)rune);
-            return end + 1;
-        }
-    }
-    for (size_t i = 0; *at == '&' && i < ARRAY_LEN(entities); i++) {
-        if (starts_with(at, entities[i].entity)) {
-            buf_append_u8(to, (uint8_t)entities[i].c);
-            return at + strlen(entities[i].entity);
-        }
-    }
-    buf_append_u8(to, (uint8_t)*at);
-    return at + 1;
+    while (outer != NULL && ++at <= outer + outer->descendant_count)
+        if (xml_is(at, name))
+            return at;
+    return NULL;
 }
 
-char *xml_text(struct bytes xml, const char *name)
+const char *xml_text(const struct xml *outer, const char *name)
 {
-    CLEANUP(freep) char *raw = NULL;
-    struct buf text = BUF_INIT;
-    struct bytes content;
+    const struct xml *found = xml_next(outer, NULL, name);
 
-    if (!xml_next(&xml, name, &content) || content.len == 0)
-        return xstrdup("");
-    raw = xstrndup((const char *)content.data, content.len);
-    for (const char *at = raw; *at != '\0';)
-        at = decode(at, &text);
-    buf_append_u8(&text, '\0');
-    return (char *)text.data;
+    return found != NULL && found->text.len > 0 ? (const char *)found->text.data : "";
 }
 
 void xml_append_text(struct buf *to, const char *text)
 {
-    for (; *text != '\0'; text++) {
-        size_t i = 0;
-
-        while (i < ARRAY_LEN(entities) && entities[i].c != *text)
-            i++;
-        buf_append_bytes(to, i < ARRAY_LEN(entities) ? bytes_str(entities[i].entity)
-                                                     : bytes_of(text, 1));
-    }
+    for (; *text != '\0'; text++)
+        buf_append_bytes(to, *text == '&'   ? BYTES_LIT("&amp;")
+                             : *text == '<' ? BYTES_LIT("&lt;")
+                             : *text == '>' ? BYTES_LIT("&gt;")
+                             : *text == '"' ? BYTES_LIT("&quot;")
+                                            : bytes_of(text, 1));
 }

@@ -1,17 +1,21 @@
-/*
- * Picks elements out of S3's responses. Their XML has no prefixes or CDATA, and no element contains
- * one of its own name, so a search for tags does what a parser would.
- */
+/* S3's responses as expat parses them: an array of elements in the order of their start tags. */
 #ifndef CONCLAVE_ARCHIVE_STORE_XML_H
 #define CONCLAVE_ARCHIVE_STORE_XML_H
 
 #include "lib/util/buf.h"
 
-/* Finds the next complete element of that name, gives its content, and moves `rest` past it. */
-bool xml_next(struct bytes *rest, const char *name, struct bytes *ret);
-bool xml_has(struct bytes xml, const char *name);
-/* The text of the first such element with its entities replaced, or "". free() */
-char *xml_text(struct bytes xml, const char *name);
+struct xml;
+
+/* The root element, or NULL unless the document is complete and well-formed. */
+struct xml *xml_parse(struct bytes document);
+void xml_free(struct xml *root);
+
+/* These take NULL as an element without a name or content. */
+bool xml_is(const struct xml *element, const char *name);
+/* The next element of that name inside `outer`, or NULL. `previous` is NULL for the first. */
+const struct xml *xml_next(const struct xml *outer, const struct xml *previous, const char *name);
+const char *xml_text(const struct xml *outer, const char *name); /* of the first one, or "" */
+
 void xml_append_text(struct buf *to, const char *text);
 
 #endif

@@ -37,16 +37,19 @@ static struct store *responding(struct bytes input)
 
 static void read_xml(struct bytes input)
 {
-    CLEANUP(freep) char *text = xml_text(input, "Key");
-    CLEANUP(freep) char *again = NULL;
+    struct xml *given = xml_parse(input), *again;
+    const char *text = xml_text(given, "Key");
     CLEANUP(buf_fini) struct buf xml = BUF_INIT;
 
-    assert(*text == '\0' || xml_has(input, "Key"));
-    buf_appendf(&xml, "<Key>");
+    buf_appendf(&xml, "<R><Key>");
     xml_append_text(&xml, text);
-    buf_appendf(&xml, "</Key>");
-    again = xml_text(buf_bytes(&xml), "Key");
-    assert(strcmp(text, again) == 0);
+    buf_appendf(&xml, "</Key></R>");
+    again = xml_parse(buf_bytes(&xml));
+    /* XML reads a CR as a line end. */
+    assert(strchr(text, '\r') != NULL || strcmp(text, xml_text(again, "Key")) == 0);
+    assert(xml_parse(bytes_of(xml.data, xml.len - 1)) == NULL);
+    xml_free(given);
+    xml_free(again);
 }
 
 static void read_listing(struct bytes input)
@@ -120,17 +123,21 @@ static void add_listings(struct fuzz_corpus *c, const struct timeline_id *id)
 
     for (size_t i = 0; i + 1 < ARRAY_LEN(names); i++) {
         CLEANUP(freep) char *pages = xasprintf(
+            "<ListBucketResult>"
             "<Contents><Key>p/%s</Key><Size>9</Size></Contents><IsTruncated>true</IsTruncated>"
-            "<NextContinuationToken>t</NextContinuationToken>" FUZZ_NEXT
+            "<NextContinuationToken>t</NextContinuationToken></ListBucketResult>" FUZZ_NEXT
+            "<ListBucketResult>"
             "<Contents><Key>p/%s</Key><LastModified>2026-01-02T03:04:05.678Z</LastModified>"
-            "</Contents>",
+            "</Contents></ListBucketResult>",
             names[i].text, names[i + 1].text);
 
         fuzz_add_kind(c, LISTING, bytes_str(pages));
     }
     fuzz_add_kind(c, LISTING,
-                  BYTES_LIT("<Upload><Key>p/a</Key><UploadId>u</UploadId><Initiated>"
-                            "2026-01-02T03:04:05+01:00</Initiated></Upload>" FUZZ_NEXT "x"));
+                  BYTES_LIT("<ListMultipartUploadsResult>"
+                            "<Upload><Key>p/a</Key><UploadId>u</UploadId><Initiated>"
+                            "2026-01-02T03:04:05+01:00</Initiated></Upload>"
+                            "</ListMultipartUploadsResult>" FUZZ_NEXT "x"));
 }
 
 static void seed(struct fuzz_corpus *c)
@@ -140,13 +147,15 @@ static void seed(struct fuzz_corpus *c)
     struct store *store = responding(BYTES_EMPTY);
     struct io_error e;
 
-    fuzz_add_kind(c, XML, BYTES_LIT("<Keys/><Key a=\"b\">&amp;&#65;&#x20ac;&quot;</Key><Key/>"));
+    fuzz_add_kind(c, XML,
+                  BYTES_LIT("<R><Keys/><Key a=\"b\">&amp;&#65;&#x20ac;&quot;</Key><Key/></R>"));
     fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 206\nContent-Range: bytes 0-11/12\n\n{\"format\":2}"));
     fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 301\nx-amz-bucket-region: r\n\n"));
-    fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 503\nRetry-After: 2\n\n<Code>SlowDown</Code>"));
+    fuzz_add_kind(c, OBJECT,
+                  BYTES_LIT("HTTP 503\nRetry-After: 2\n\n<Error><Code>SlowDown</Code></Error>"));
     fuzz_add_kind(c, OBJECT,
                   BYTES_LIT("HTTP 403\nDate: Sun, 06 Nov 1994 08:49:37 GMT\n\n"
-                            "<Code>AccessDenied</Code><Message>key-id</Message>"));
+                            "<Error><Code>AccessDenied</Code><Message>key-id</Message></Error>"));
     fuzz_leases_seed(c, LEASES);
     add_listings(c, &id);
     uploads = c;

@@ -14,6 +14,7 @@ inject() takes one of these faults, and a pattern for "METHOD /path?query":
     cut       sends half of the response        portal    200 with a web page
     flip      alters a byte of the request's body, as a bad link does
     rot       alters a byte of the response's body, as a bad disk does
+    garble    leaves out the first </Contents> of a listing
     busy      429 with `seconds` as Retry-After
     archived  403 InvalidObjectState, as for an object in an archive storage class
 
@@ -60,7 +61,7 @@ ACCESS_KEY_ID, SECRET_ACCESS_KEY = "AKIATESTONLY4EXAMPLE", "test/only+secret7Qx9
 PART_BYTES_MIN, SKEW_S_MAX = 5 << 20, 900
 REFUSALS = {"throttle": (503, "SlowDown"), "error": (500, "InternalError"), "deny": (403, "AccessDenied"),
             "late": (200, "InternalError"), "busy": (429, "TooManyRequests"), "archived": (403, "InvalidObjectState")}
-FAULTS = {*REFUSALS, "drop", "lose", "hang", "slow", "cut", "portal", "flip", "rot"}
+FAULTS = {*REFUSALS, "drop", "lose", "hang", "slow", "cut", "portal", "flip", "rot", "garble"}
 
 
 class Refusal(Exception):
@@ -440,6 +441,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         bucket.statuses.append(status)
         if fault.name == "lose":
             return
+        if fault.name == "garble":
+            body = body.replace(b"</Contents>", b"", 1)
         if fault.name == "busy":
             headers["Retry-After"] = int(fault.seconds)
         bucket.count("bytes_sent", len(body))

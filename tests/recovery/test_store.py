@@ -288,6 +288,8 @@ def test_s3_outages():
         once.fails("failed", "without an ETag", "put", location, "a")
         bucket.inject("hang", times=1)
         round_trip(tool.having("-s", "1"), location, "a", b"after a stall")
+        bucket.inject("garble", times=1)
+        once.fails("transient", "not as an S3 server does", "list", location, "", 9)
 
         fault = bucket.inject("hang", "partNumber")
         with start_put(tool, location, lambda: fault.hits) as process:
