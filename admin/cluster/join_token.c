@@ -9,6 +9,7 @@
 #include "lib/cli/password.h"
 #include "lib/util/buf.h"
 #include "lib/util/fs/small_file.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { TOKEN_TTL_S = 24 * 3600 };
@@ -45,8 +46,16 @@ static int parse(const char *text, struct trust_token *ret)
     return trust_token_parse(text, ret, &e) < 0 ? admin_fail_usage("%s", e.text) : 0;
 }
 
+static int parse_file(struct buf *file, struct trust_token *ret)
+{
+    return text_file_decode(file) != 0
+               ? admin_fail_usage("cannot read the token: " TEXT_FILE_REFUSAL)
+               : parse((const char *)file->data, ret);
+}
+
 static int read_input(struct trust_token *ret)
 {
+    CLEANUP(buf_fini_secret) struct buf content = BUF_INIT;
     CLEANUP(freep) char *line = NULL;
     const char *why;
 
@@ -61,7 +70,8 @@ static int read_input(struct trust_token *ret)
     if (line == NULL)
         return admin_fail_usage("a token is required: on standard input, by --token-file, or in "
                                 "CONCLAVE_JOIN_TOKEN");
-    return parse(line, ret);
+    buf_append_bytes(&content, bytes_str(line));
+    return parse_file(&content, ret);
 }
 
 static int read_file(const char *path, struct trust_token *ret)
@@ -69,10 +79,7 @@ static int read_file(const char *path, struct trust_token *ret)
     CLEANUP(buf_fini) struct buf content = BUF_INIT;
     int r = small_file_read(path, &content);
 
-    if (r < 0)
-        return admin_fail_path(path, r);
-    buf_append_u8(&content, '\0');
-    return parse((const char *)content.data, ret);
+    return r < 0 ? admin_fail_path(path, r) : parse_file(&content, ret);
 }
 
 int join_token_read(const struct ctl_args *args, struct trust_token *ret)

@@ -11,6 +11,8 @@
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"
@@ -168,16 +170,13 @@ bool admin_config_exists(void)
 
 char *config_file_read(const char *path)
 {
-    FILE *f = fopen(path, "re");
-    CLEANUP(freep) char *text = NULL;
-    size_t size = 0;
-    ssize_t len = f != NULL ? getdelim(&text, &size, '\0', f) : -1;
-    int error = f == NULL || ferror(f) ? errno : 0;
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
+    int r = small_file_read_up_to(path, SIZE_MAX, &file);
 
-    if (f != NULL)
-        fclose(f);
-    errno = error;
-    return error != 0 ? NULL : len > 0 ? TAKE(text) : xstrdup("");
+    if (r == 0 && text_file_decode(&file) == 0)
+        return xstrdup((const char *)file.data);
+    errno = r < 0 ? -r : EILSEQ;
+    return NULL;
 }
 
 int admin_config_read(char **ret_text)
@@ -185,6 +184,8 @@ int admin_config_read(char **ret_text)
     const char *path = admin_path(ADMIN_CONFIG);
 
     *ret_text = config_file_read(path);
+    if (*ret_text == NULL && errno == EILSEQ)
+        return admin_fail("%s: " TEXT_FILE_REFUSAL, path);
     return *ret_text == NULL ? admin_fail_path(path, errno) : 0;
 }
 

@@ -19,11 +19,11 @@ struct editor {
     char **text;
 };
 
-/* A mark counts characters, without a byte order mark. */
+/* A mark counts characters. */
 static size_t offset_of(const struct editor *e, yaml_mark_t mark)
 {
     const char *text = *e->text;
-    size_t at = strncmp(text, "\xef\xbb\xbf", 3) == 0 ? 3 : 0;
+    size_t at = 0;
 
     for (size_t i = 0; i < mark.index && text[at] != '\0'; i++)
         do

@@ -8,10 +8,11 @@
 #include "admin/json/offsite_draft.h"
 #include "lib/cli/password.h"
 #include "lib/offsite/bucket.h"
-#include "lib/stream/keys.h"
+#include "lib/stream/pack.h"
 #include "lib/trust/files.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/text/text.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { WORDS_MAX = 32 };
@@ -99,17 +100,23 @@ int access_set_recipients(json_t *settings, const char *text)
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     struct texts recipients = {0};
     json_auto_t *list = NULL;
-    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
+    CLEANUP(buf_fini_secret) struct buf keys = BUF_INIT;
+    const char *flag = host_or_pod("--encrypt-to", "the Helm value backup.encryptTo");
     struct io_error e;
 
-    if (keys_split_public(text, &keys, &e) < 0)
-        return admin_fail_usage(
-            "%s takes a public key, which begins with age1 or ssh-; age-keygen makes one. %s",
-            host_or_pod("--encrypt-to", "the Helm value backup.encryptTo"), e.text);
-    for (const char *key = (char *)keys.data; key < (char *)keys.data + keys.len;
-         key += strlen(key) + 1)
-        if (!texts_have(&recipients, key))
-            texts_add(&pool, &recipients, key);
+    buf_append_secret(&keys, text, strlen(text));
+    if (text_file_decode(&keys) != 0)
+        return admin_fail_usage("%s: " TEXT_FILE_REFUSAL, flag);
+    /* The lines are those of age's files of recipients. */
+    for (char *rest = (char *)keys.data, *key; (key = strsep(&rest, "\n")) != NULL;) {
+        if (*key == '\0' || *key == '#' || texts_have(&recipients, key))
+            continue;
+        if (pack_check_recipient(key, &e) < 0)
+            return admin_fail_usage("%s takes a public key of age or SSH: %s", flag, e.text);
+        texts_add(&pool, &recipients, key);
+    }
+    if (recipients.count == 0)
+        return admin_fail_usage("%s takes a public key; age-keygen makes one", flag);
     list = texts_encode(&recipients);
     if (json_array_size(list) < recipients.count)
         return admin_fail_usage("the comment of a public key is not valid UTF-8");

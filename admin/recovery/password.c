@@ -11,7 +11,7 @@
 #include "lib/cli/password.h"
 #include "lib/client/request.h"
 #include "lib/util/process/pod.h"
-#include "lib/util/text/utf8.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { TIMEOUT_MS = 30000, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };
@@ -87,6 +87,7 @@ static int read_typed(char **ret)
 static int read_password(const char *path, char **ret)
 {
     CLEANUP(closep) int file = *path != '\0' ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    CLEANUP(buf_fini_secret) struct buf line = BUF_INIT;
     const char *why;
     int r;
 
@@ -98,8 +99,10 @@ static int read_password(const char *path, char **ret)
         r = read_line(file >= 0 ? file : STDIN_FILENO, NULL, ret);
     if (r < 0)
         return r;
-    if (**ret == '\0' || !utf8_valid(bytes_str(*ret)))
+    buf_append_secret(&line, *ret, strlen(*ret));
+    if (text_file_decode(&line) != 0 || line.len == 0)
         return admin_fail("the password is empty or is not UTF-8");
+    memcpy(*ret, line.data, line.len + 1);
     why = password_check_new(*ret);
     return why != NULL ? admin_fail("%s", why) : 0;
 }

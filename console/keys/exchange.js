@@ -64,14 +64,13 @@ function bytesOf(record, name, index) {
   }
 }
 
-/** Editors on Windows add a BOM, or save as UTF-16. @param {Uint8Array} file @returns {any} */
+/** @param {Uint8Array} file @returns {any} */
 function parseJson(file) {
-  const encoding = file[0] === 0xff && file[1] === 0xfe ? 'utf-16le' : file[0] === 0xfe && file[1] === 0xff ? 'utf-16be' : 'utf-8';
   let text;
   try {
-    text = new TextDecoder(encoding, {fatal: true}).decode(file);
+    text = new TextDecoder('utf-8', {fatal: true}).decode(file);
   } catch {
-    throw new Error(`The file is not valid ${encoding.toUpperCase()}. Save it as UTF-8.`);
+    throw new Error('The file is not valid UTF-8. Save it as UTF-8, not as UTF-16.');
   }
   if (text.startsWith('key,')) throw new Error('A CSV file cannot be imported. Export the keys as JSON.');
   try {

@@ -18,6 +18,7 @@
 #include "lib/settings/settings.h"
 #include "lib/stream/compression.h"
 #include "lib/util/text/text.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { LINE_BYTES_MAX = 1 << 20 }; /* A server's longest has about 80 KiB. */
@@ -40,8 +41,7 @@ static void end_line(struct log_files *f, struct reading *r)
     /* Truncation by logrotate's copytruncate, or a crash, can leave NULs before a line. */
     while (line.len != 0 && line.data[0] == 0)
         line = bytes_of(line.data + 1, line.len - 1);
-    if (line.len >= 3 && memcmp(line.data, "\xef\xbb\xbf", 3) == 0) /* an editor's BOM */
-        line = bytes_of(line.data + 3, line.len - 3);
+    line = text_file_skip_mark(line);
     r->line_count++;
     if (r->line.len != 0 && !f->take_line(f->user, line) && r->bad_count++ == 0)
         r->first_bad = r->line_count;

@@ -29,7 +29,7 @@ struct export_summary {
 /* Only key, value and lease are set. The lease is 1 for any lease or TTL. */
 typedef void (*export_visitor)(void *user, const struct key_value *kv, uint64_t line);
 
-/* Reads a plain file in UTF-8 or UTF-16. `visit` may be NULL. Dies at the first fault, and names its
+/* Reads a plain file in UTF-8. `visit` may be NULL. Dies at the first fault, and names its
  * place in the file `name`; earlier keys have been visited by then. */
 struct export_summary export_read(const char *path, const char *name, export_visitor visit,
                                   void *user);

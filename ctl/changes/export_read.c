@@ -10,14 +10,12 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include "lib/util/text/base64.h"
-#include "lib/util/text/utf8.h"
+#include "lib/util/text/text_file.h"
 
 enum {
     CHUNK_BYTES = 64 << 10,
     VALUE_BYTES_MAX = 256 << 20, /* of text; a request has less than 64 MiB */
 };
-
-enum encoding { UTF8, UTF16_LE, UTF16_BE };
 
 struct place {
     uint64_t line, column;
@@ -26,8 +24,7 @@ struct place {
 struct reader {
     FILE *file;
     const char *name;
-    enum encoding encoding;
-    struct buf chunk; /* UTF-8 */
+    struct buf chunk;
     size_t at;
     struct place next, start; /* of the next character, and of the latest value */
     struct buf text, key, value, previous_key;
@@ -52,30 +49,11 @@ NORETURN static void fail(const struct reader *r, struct place at, const char *f
 
 /* ---- characters ---- */
 
-static int read_unit(struct reader *r)
-{
-    int first = getc_unlocked(r->file), second = getc_unlocked(r->file);
-
-    if (second == EOF)
-        return first == EOF ? EOF : 0xdc00; /* half a unit is as invalid as half a pair */
-    return r->encoding == UTF16_LE ? second << 8 | first : first << 8 | second;
-}
-
 static void refill(struct reader *r)
 {
-    int unit, low;
-
     buf_clear(&r->chunk);
     r->at = 0;
-    if (r->encoding == UTF8) {
-        r->chunk.len = fread(buf_reserve(&r->chunk, CHUNK_BYTES), 1, CHUNK_BYTES, r->file);
-    } else if ((unit = read_unit(r)) != EOF) {
-        if (unit >> 10 == 0x36 && (low = read_unit(r)) >> 10 == 0x37)
-            unit = 0x10000 + ((unit & 0x3ff) << 10 | (low & 0x3ff));
-        if (unit >= 0xd800 && unit <= 0xdfff)
-            fail(r, r->next, "the file is not valid UTF-16");
-        utf8_append(&r->chunk, (uint32_t)unit);
-    }
+    r->chunk.len = fread(buf_reserve(&r->chunk, CHUNK_BYTES), 1, CHUNK_BYTES, r->file);
     if (r->chunk.len == 0 && ferror(r->file))
         ctl_die(CTL_EXIT_ERROR, "cannot read %s: %s", r->name, strerror(errno));
 }
@@ -121,25 +99,9 @@ NORETURN static void fail_expecting(struct reader *r, const char *what)
 {
     if (peek_token(r) == EOF)
         fail(r, r->next, "the file is truncated");
-    if (peek(r) == 0)
-        fail(r, r->next, "there is a NUL byte; save the file as UTF-8");
+    if (peek(r) == 0 || peek(r) >= 0xf8) /* No text in UTF-8 has these bytes. */
+        fail(r, r->next, TEXT_FILE_REFUSAL);
     fail(r, r->next, "expected %s", what);
-}
-
-static void skip_byte_order_mark(struct reader *r)
-{
-    char start[3] = "";
-    long len = 0;
-
-    (void)!fread(start, 1, sizeof(start), r->file);
-    if (memcmp(start, "\xef\xbb\xbf", 3) == 0) {
-        len = 3;
-    } else if (memcmp(start, "\xff\xfe", 2) == 0 || memcmp(start, "\xfe\xff", 2) == 0) {
-        r->encoding = *start == '\xff' ? UTF16_LE : UTF16_BE;
-        len = 2;
-    }
-    if (fseek(r->file, len, SEEK_SET) != 0)
-        ctl_die(CTL_EXIT_ERROR, "cannot read %s: %s", r->name, strerror(errno));
 }
 
 /* ---- values ---- */
@@ -333,7 +295,8 @@ struct export_summary export_read(const char *path, const char *name, export_vis
 
     if (r.file == NULL)
         ctl_die(CTL_EXIT_ERROR, "cannot open %s: %s", name, strerror(errno));
-    skip_byte_order_mark(&r);
+    refill(&r);
+    r.at = r.chunk.len - text_file_skip_mark(buf_bytes(&r.chunk)).len;
     if (peek_token(&r) == EOF)
         fail(&r, r.next, "the file is empty");
     if (!take(&r, '{'))

@@ -13,8 +13,8 @@
 #include <strings.h>
 #include <sys/stat.h>
 #include <time.h>
+#include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/text/pasted.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -558,12 +558,25 @@ bool moment_is_revision(const char *text)
     return *text != '\0' && text[strspn(text, DIGITS)] == '\0';
 }
 
+/* Browsers and some locales put no-break spaces into a time. */
+static char *with_plain_spaces(const char *text, struct buf *ret)
+{
+    for (text += strspn(text, " \t\r\n"); *text != '\0';) {
+        size_t len = starts_with(text, "\u00a0") ? 2 : starts_with(text, "\u202f") ? 3 : 1;
+
+        buf_append_u8(ret, len > 1 ? ' ' : (uint8_t)*text);
+        text += len;
+    }
+    while (ret->len > 0 && strchr(" \t\r\n", ret->data[ret->len - 1]) != NULL)
+        ret->len--;
+    buf_append_u8(ret, '\0');
+    return (char *)ret->data;
+}
+
 int moment_parse(const char *text, int64_t now_ms, struct moment *ret, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf clean = BUF_INIT;
-    struct parse p = {.text = text,
-                      .at = pasted_trim(pasted_clean(bytes_str(text), &clean), " \t\n"),
-                      .now_ms = now_ms};
+    struct parse p = {.text = text, .at = with_plain_spaces(text, &clean), .now_ms = now_ms};
     struct moment m = {0};
     int r;
 

@@ -38,7 +38,7 @@ char *password_read(int fd, const char **ret_why)
     if (n < 0) {
         *ret_why = strerror(errno);
     } else if (has_nul) {
-        *ret_why = "the line contains a NUL byte";
+        *ret_why = "the line contains a NUL byte; save a file as UTF-8, not as UTF-16";
     } else if (n == 1 && line[len] != '\n') {
         *ret_why = "the line is longer than 4094 bytes";
     } else if (n == 1 || len > 0) {

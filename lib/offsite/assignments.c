@@ -3,12 +3,19 @@
 
 #include <ctype.h>
 #include <stdlib.h>
-#include "lib/util/text/pasted.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 #define BLANKS " \t"
 #define NAME "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_"
+
+static char *trim(char *text, const char *set)
+{
+    text += strspn(text, set);
+    for (char *end = text + strlen(text); end > text && strchr(set, end[-1]) != NULL; end--)
+        end[-1] = '\0';
+    return text;
+}
 
 static char *skip_word(char *text, const char *word)
 {
@@ -77,7 +84,7 @@ static void split(char *line, struct assignment *a)
     *end = '\0';
     *find_value_end(sign + 1, strcasestr(name, "secret") != NULL) = '\0';
     a->name = name;
-    a->value = pasted_trim(sign + 1, BLANKS "\"'");
+    a->value = trim(sign + 1, BLANKS "\"'");
 }
 
 /* NULL if the line does not begin a section. */
@@ -88,7 +95,7 @@ static const char *take_section(char *line)
     if (*line != '[' || end == NULL || !is_comment_or_end(end + 1))
         return NULL;
     *end = '\0';
-    return pasted_trim(skip_word(pasted_trim(line + 1, BLANKS), "profile"), "\"'");
+    return trim(skip_word(trim(line + 1, BLANKS), "profile"), "\"'");
 }
 
 void assignments_parse(struct bytes file, struct assignments *ret)
@@ -96,13 +103,14 @@ void assignments_parse(struct bytes file, struct assignments *ret)
     struct assignment a = {.section = "", .parent = ""};
     size_t parent_indent = 0;
 
-    for (char *rest = pasted_clean(file, &ret->text), *line;
-         (line = strsep(&rest, "\n")) != NULL;) {
+    buf_append_secret(&ret->text, file.data, file.len);
+    buf_append_secret(&ret->text, "", 1);
+    for (char *rest = (char *)ret->text.data, *line; (line = strsep(&rest, "\n")) != NULL;) {
         size_t indent = strspn(line, BLANKS);
         const char *section;
 
         a.line++;
-        line = pasted_trim(line, BLANKS);
+        line = trim(line, BLANKS);
         if (is_comment_or_end(line))
             continue;
         section = take_section(line);

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include "lib/offsite/profiles.h"
 #include "lib/util/text/json_fields.h"
-#include "lib/util/text/pasted.h"
 #include "lib/util/text/text.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { WARNINGS_MAX = 10, AMAZON_KEY_ID_CHARS = 20 };
@@ -262,18 +262,17 @@ static int read_layer(struct reading *r, const struct layer *l, struct io_error 
 static int load_ca_bundle(json_t *given, struct io_error *e)
 {
     const char *path = field_text(given, "ca_bundle"), *text;
-    CLEANUP(buf_fini) struct buf file = BUF_INIT, clean = BUF_INIT;
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
 
     if (*path == '\0' || strstr(path, "-----BEGIN ") != NULL)
         return 0;
     if (profiles_read_file(path, &file, e) < 0)
         return io_fail(e, IO_FAILED, "cannot read the CA bundle %s", e->text);
-    text = pasted_clean(buf_bytes(&file), &clean);
+    text = (const char *)file.data;
     if (strstr(text, "CERTIFICATE-----") == NULL)
         return io_fail(e, IO_FAILED, "the file of AWS_CA_BUNDLE has no certificate in PEM format");
-    for (size_t i = 0; i < clean.len; i++) /* Comments come in any encoding. */
-        clean.data[i] = clean.data[i] < 0x80 ? clean.data[i] : '?';
-    json_object_set_new(given, "ca_bundle", json_string(text));
+    if (json_object_set_new(given, "ca_bundle", json_string(text)) < 0)
+        return io_fail(e, IO_FAILED, "the file of AWS_CA_BUNDLE: " TEXT_FILE_REFUSAL);
     return 0;
 }
 

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "lib/util/text/text.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { FILE_BYTES_MAX = 512 << 10 };
@@ -14,8 +15,12 @@ int profiles_read_file(const char *path, struct buf *ret, struct io_error *e)
 {
     CLEANUP(source_freep) struct source *in = source_open(path, e);
 
-    if (in != NULL && source_read_all(in, FILE_BYTES_MAX, ret, e) == 0)
-        return 0;
+    if (in != NULL && source_read_all(in, FILE_BYTES_MAX, ret, e) == 0) {
+        size_t line = text_file_decode(ret);
+
+        return line == 0 ? 0
+                         : io_fail(e, IO_FAILED, "%s, line %zu: " TEXT_FILE_REFUSAL, path, line);
+    }
     if (strchr(path, '=') != NULL && e->code == IO_NOT_FOUND) /* It may be a secret. */
         return io_fail(e, IO_FAILED, "there is no such file; give its name, not its content");
     return io_fail(e, IO_FAILED, "%s: %s", path, e->text);

@@ -11,6 +11,7 @@
 #include <string.h>
 #include "lib/conf/settings_mask.h"
 #include "lib/util/process/pod.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
 
 static const char etcd_prefix[] = "ETCD_";
@@ -59,17 +60,12 @@ static char *clean(const char *value)
     return xstrndup(value, len);
 }
 
-/* A file of variables may begin with a byte-order mark, which then begins the first name. */
-static const char *skip_mark(const char *entry)
-{
-    return strncmp(entry, "\xef\xbb\xbf", 3) == 0 ? entry + 3 : entry;
-}
-
 int settings_read_env(struct setting_layer *etcd, struct setting_layer *own, struct settings *s,
                       char *const *env, struct settings_error *ret_error)
 {
     for (; *env != NULL; env++) {
-        const char *entry = skip_mark(*env);
+        /* A program that loads a file of variables may leave its start in the first name. */
+        const char *entry = (const char *)text_file_skip_mark(bytes_str(*env)).data;
         bool is_etcd = strncmp(entry, etcd_prefix, strlen(etcd_prefix)) == 0;
         bool is_own = strncmp(entry, own_prefix, strlen(own_prefix)) == 0;
         const char *eq = strchr(entry, '=');

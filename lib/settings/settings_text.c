@@ -4,49 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
-#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
-
-/* ---- encodings ---- */
-
-static void find_place(struct bytes text, size_t at, struct text_fault *ret)
-{
-    ret->line = ret->column = 0;
-    for (size_t i = 0; i < at; i++) {
-        if (text.data[i] == '\n') {
-            ret->line++;
-            ret->column = 0;
-        } else if ((text.data[i] & 0xc0) != 0x80) {
-            ret->column++;
-        }
-    }
-}
-
-bool settings_text_decode(struct bytes file, struct buf *ret, struct text_fault *ret_fault)
-{
-    const uint8_t *d = file.data;
-    size_t at = 0;
-
-    if (utf8_from_utf16(file, ret))
-        return true;
-    if (file.len >= 3 && memcmp(d, "\xef\xbb\xbf", 3) == 0)
-        file = bytes_of(d + 3, file.len - 3);
-    while (at < file.len) {
-        size_t len = utf8_len(bytes_of(file.data + at, file.len - at));
-
-        if (len == 0) {
-            find_place(file, at, ret_fault);
-            ret_fault->why = xasprintf("the byte 0x%02x is not UTF-8: save the file in that "
-                                       "encoding",
-                                       file.data[at]);
-            return false;
-        }
-        at += len;
-    }
-    buf_append_bytes(ret, file);
-    return true;
-}
 
 /* ---- characters ---- */
 
@@ -192,7 +151,9 @@ bool settings_text_explain(struct bytes text, size_t line, struct text_fault *re
         if (why != NULL) {
             if (found)
                 free(ret_fault->why);
-            find_place(row, at, ret_fault);
+            ret_fault->column = 0;
+            for (size_t k = 0; k < at; k++)
+                ret_fault->column += (row.data[k] & 0xc0) != 0x80;
             ret_fault->line = i;
             ret_fault->why = why;
             found = true;

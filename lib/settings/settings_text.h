@@ -15,10 +15,6 @@ struct text_fault {
     char *why;           /* free() */
 };
 
-/* The text as UTF-8 without a byte-order mark, appended to `ret`; UTF-16 is known by its mark or by
- * its zero bytes. False: some byte is of another encoding, see *ret_fault. */
-bool settings_text_decode(struct bytes file, struct buf *ret, struct text_fault *ret_fault);
-
 /* The name of a character that looks like a blank or a quotation mark to people and is none to
  * YAML, at its first place in `text`; NULL: there is none. */
 const char *settings_text_lookalike(struct bytes text, size_t *ret_at);

@@ -13,6 +13,7 @@
 #include <unistd.h>
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings_text.h"
+#include "lib/util/text/text_file.h"
 
 enum {
     FILE_BYTES_MAX = 1 << 20, /* far above any real configuration; keeps a wrong path harmless */
@@ -141,16 +142,13 @@ int settings_read_yaml(struct setting_layer *layer, const char *path, const void
     yaml_parser_t parser;
     yaml_document_t doc, second;
     struct yaml_reader rd = {.path = path, .doc = &doc, .layer = layer, .error = ret_error};
-    struct text_fault fault;
+    size_t bad_line;
     int r;
 
-    if (!settings_text_decode(bytes_of(data, len), &text, &fault)) {
-        yaml_fail_at(&rd, (yaml_mark_t){.line = fault.line, .column = fault.column}, "%s",
-                     fault.why);
-        free(fault.why);
-        return -EINVAL;
-    }
-    buf_reserve(&text, 1); /* libyaml wants a place, also of nothing */
+    buf_append_bytes(&text, bytes_of(data, len));
+    bad_line = text_file_decode(&text);
+    if (bad_line != 0)
+        return yaml_fail_at(&rd, (yaml_mark_t){.line = bad_line - 1}, TEXT_FILE_REFUSAL);
     rd.text = buf_bytes(&text);
     if (check_bounds(&rd) < 0)
         return -EINVAL;

@@ -16,11 +16,12 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "lib/stream/compression.h"
-#include "lib/stream/keys.h"
 #include "lib/util/fs/atomic_file.h"
-#include "lib/util/text/pasted.h"
 #include "lib/util/text/text.h"
+#include "lib/util/text/text_file.h"
 #include "lib/util/xmalloc.h"
+
+#define KEY_PATH "\"/dev/fd/" /* as age quotes it */
 
 enum { IDENTITY_BYTES_MAX = 1 << 20, KEY_FILES_MAX = 64, FIRST_KEY_FD = 3 };
 
@@ -46,11 +47,28 @@ static int reap(struct age *a)
     return status;
 }
 
+/* age quotes the name of a key's file, and then perhaps a text that it refuses, which may be most of a
+ * private key. Returns what lies between them. */
+static const char *without_keys(char *why)
+{
+    size_t len;
+
+    for (char *path; (path = strstr(why, KEY_PATH)) != NULL &&
+                     memchr(why, '"', (size_t)(path - why)) == NULL;) {
+        why = path + strlen(KEY_PATH);
+        why += strspn(why, "0123456789\": ");
+    }
+    for (len = strcspn(why, "\""); len > 0 && strchr(": ", why[len - 1]) != NULL;)
+        len--;
+    why[len] = '\0';
+    return why;
+}
+
 static int finish(struct age *a, struct io_error *e)
 {
     int status = reap(a);
     char text[400] = "";
-    const char *why = text;
+    char *why = text;
 
     if (status == 0 && a->has_all_input)
         return 0;
@@ -59,12 +77,12 @@ static int finish(struct age *a, struct io_error *e)
     text[strcspn(text, "\n")] = '\0';
     if (starts_with(why, "age: error: "))
         why += strlen("age: error: ");
-    /* age has one exit status for all failures. Its text about a key file may quote the key. */
-    if (strstr(why, "/dev/fd/") != NULL)
-        return io_fail(e, IO_DENIED,
-                       "the identity is not an age or SSH private key that age reads");
+    /* age has one exit status for all failures. */
+    if (strstr(why, KEY_PATH) != NULL)
+        return io_fail(e, IO_DENIED, "it is not an age or SSH private key (age: %s)",
+                       without_keys(why));
     if (!a->decrypts)
-        return io_fail(e, IO_FAILED, "age cannot encrypt: %s", why);
+        return io_fail(e, IO_FAILED, "age cannot encrypt: %s", without_keys(why));
     if (strstr(why, "identit") != NULL || strstr(why, "passphrase") != NULL ||
         strstr(why, "SSH key") != NULL)
         return io_fail(e, IO_DENIED, "age cannot decrypt the data: %s", why);
@@ -209,18 +227,16 @@ static struct source *age_start(struct source *in, const char *const *argv, stru
     return NULL;
 }
 
+/* age would take a private key as the comment of an SSH key, and would ignore a second line. */
 static int check_form(const char *recipient, struct io_error *e)
 {
-    if (keys_has_private(recipient))
+    if (strcasestr(recipient, "SECRET-KEY-") != NULL || strstr(recipient, "PRIVATE KEY") != NULL ||
+        strstr(recipient, "AGE-PLUGIN-") != NULL)
         return io_fail(e, IO_FAILED,
                        "the recipient is a private key, which must stay off the cluster; "
                        "`age-keygen -y` or `ssh-keygen -y` prints its public key");
-    if (strchr(recipient, '\n') != NULL ||
-        !(starts_with(recipient, "age1") || starts_with(recipient, "ssh-ed25519 ") ||
-          starts_with(recipient, "ssh-rsa ")))
-        return io_fail(e, IO_FAILED,
-                       "a recipient must be one public key that starts with age1, ssh-ed25519 or "
-                       "ssh-rsa");
+    if (strchr(recipient, '\n') != NULL)
+        return io_fail(e, IO_FAILED, "a recipient must be one public key");
     return 0;
 }
 
@@ -235,31 +251,24 @@ static size_t count_nuls(const struct buf *b)
 
 struct source *pack(struct source *in, const struct pack_options *o, struct io_error *e)
 {
-    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
     CLEANUP(freep) const char **argv = NULL;
-    struct io_error ignored;
     size_t argc = 0;
 
     if (o->compress) /* Both levels are fast ones, because this runs beside a member. */
         in = source_compress(in, o->is_hurried ? -7 : 1);
     if (o->recipient_count == 0)
         return in;
+    argv = xcalloc(2 * o->recipient_count + 3, sizeof(*argv));
+    argv[argc++] = "age";
+    argv[argc++] = "--encrypt";
+    /* Not in a file of recipients, where age would skip a key that it does not support. */
     for (size_t i = 0; i < o->recipient_count; i++) {
         if (check_form(o->recipients[i], e) < 0) {
             source_free(in);
             return NULL;
         }
-        /* Settings of 0.3.0 can have a second key in the place of an SSH key's comment. */
-        if (keys_split_public(o->recipients[i], &keys, &ignored) < 0)
-            buf_append(&keys, o->recipients[i], strlen(o->recipients[i]) + 1);
-    }
-    argv = xcalloc(2 * count_nuls(&keys) + 3, sizeof(*argv));
-    argv[argc++] = "age";
-    argv[argc++] = "--encrypt";
-    /* Not in a file of recipients, where age would skip a key that it does not support. */
-    for (size_t at = 0; at < keys.len; at += strlen(argv[argc - 1]) + 1) {
         argv[argc++] = "--recipient";
-        argv[argc++] = (const char *)keys.data + at;
+        argv[argc++] = o->recipients[i];
     }
     return age_start(in, argv, BYTES_EMPTY, e);
 }
@@ -269,25 +278,22 @@ int pack_check_recipient(const char *recipient, struct io_error *e)
     const struct pack_options o = {.recipients = &recipient, .recipient_count = 1};
     CLEANUP(source_freep) struct source *s = pack(source_of_bytes(BYTES_LIT("probe")), &o, e);
 
-    if (s == NULL)
-        return -1;
-    if (source_copy(s, -1, "", e) == 0)
-        return 0;
-    if (e->code != IO_FAILED)
-        return -1;
-    return io_fail(e, IO_FAILED, "age does not accept the recipient; is the public key complete?");
+    return s != NULL ? source_copy(s, -1, "", e) : -1;
 }
 
 bool pack_is_own_recipient(const char *recipient, struct bytes identity)
 {
     const struct pack_options o = {.recipients = &recipient, .recipient_count = 1};
-    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
     CLEANUP(source_freep) struct source *s = NULL;
+    const char *data = strpbrk(recipient, " \t"), *comment;
     struct io_error e;
 
     /* A plugin's recipient has the form age1NAME1DATA, and DATA never has a 1. */
-    if (keys_split_public(recipient, &keys, &e) < 0 || count_nuls(&keys) != 1 ||
-        (starts_with(recipient, "age1") && strchr(recipient + strlen("age1"), '1') != NULL))
+    if (starts_with(recipient, "age1") && strchr(recipient + strlen("age1"), '1') != NULL)
+        return false;
+    /* A member of 0.4.0 also encrypts to a key in the comment of an SSH key. */
+    if (data != NULL && (comment = strpbrk(data + strspn(data, " \t"), " \t")) != NULL &&
+        (strstr(comment, "age1") != NULL || strstr(comment, "AAAA") != NULL))
         return false;
     s = pack(source_of_bytes(BYTES_LIT("probe")), &o, &e);
     if (s != NULL)
@@ -319,60 +325,40 @@ static int read_keys(const char *path, struct buf *ret, struct io_error *e)
         return -1;
     if (format == FORMAT_AGE && (in = age_start(in, argv, BYTES_EMPTY, e)) == NULL)
         return -1;
-    if (source_read_all(in, IDENTITY_BYTES_MAX, ret, e) < 0)
-        return -1;
-    return ret->len != 0 ? 0 : io_fail(e, IO_DENIED, "the file is empty");
+    return source_read_all(in, IDENTITY_BYTES_MAX, ret, e);
 }
 
 /* Other failures, such as a missing age, matter only once something has to be decrypted. A plugin may
  * need a device or a person, so it is not tried. */
-static bool is_refused(const struct buf *key)
+static bool is_refused(const struct buf *key, struct io_error *e)
 {
     static const char *const argv[] = {"age", "--encrypt", NULL};
     CLEANUP(source_freep) struct source *s = NULL;
-    struct io_error e;
 
     if (memmem(key->data, key->len, "AGE-PLUGIN-", strlen("AGE-PLUGIN-")) != NULL)
         return false;
-    s = age_start(source_of_bytes(BYTES_LIT("probe")), argv, buf_bytes(key), &e);
-    return s != NULL && source_copy(s, -1, "", &e) < 0 && e.code == IO_DENIED;
+    s = age_start(source_of_bytes(BYTES_LIT("probe")), argv, buf_bytes(key), e);
+    return s != NULL && source_copy(s, -1, "", e) < 0 && e->code == IO_DENIED;
 }
 
-static int add_keys(const char *path, struct buf *of_age, struct buf *of_ssh, struct io_error *e)
+static int add_keys(const char *path, struct buf *ret, struct io_error *e)
 {
-    CLEANUP(buf_fini_secret) struct buf file = BUF_INIT, text = BUF_INIT, key = BUF_INIT;
-    struct key_scan scan = {.line = 1};
-    bool has_key = false;
+    CLEANUP(buf_fini_secret) struct buf file = BUF_INIT;
 
     if (read_keys(path, &file, e) < 0)
         return -1;
-    scan.at = pasted_clean(buf_bytes(&file), &text);
-    /* A key can follow a comment, because some password managers join the lines. */
-    while (keys_next_private(&scan, &key)) {
-        bool is_ssh = *key.data == '-';
-
-        if (!is_refused(&key)) {
-            buf_append_secret(is_ssh ? of_ssh : of_age, key.data, key.len);
-            if (is_ssh)
-                buf_append_secret(of_ssh, "", 1);
-            has_key = true;
-        } else if (!scan.is_commented) {
-            return io_fail(
-                e, IO_DENIED,
-                "the key in line %zu is not an age or SSH private key that age reads; it is incomplete, mistyped, or an SSH key other than Ed25519 and RSA",
-                scan.key_line);
-        }
-    }
-    return has_key
-               ? 0
-               : io_fail(
-                     e, IO_DENIED,
-                     "it is not an age or SSH private key: no line has one. Is it the public key?");
+    if (text_file_decode(&file) != 0)
+        return io_fail(e, IO_DENIED, TEXT_FILE_REFUSAL);
+    if (file.len == 0)
+        return io_fail(e, IO_DENIED, "the file is empty");
+    if (is_refused(&file, e))
+        return -1;
+    buf_append_secret(ret, file.data, file.len + 1);
+    return 0;
 }
 
 int pack_read_identity(const char *paths, struct buf *ret, struct io_error *e)
 {
-    CLEANUP(buf_fini_secret) struct buf of_age = BUF_INIT;
     CLEANUP(freep) char *copy = xstrdup(paths);
 
     if (strcasestr(paths, "AGE-SECRET-KEY-1") != NULL || strstr(paths, "PRIVATE KEY") != NULL)
@@ -380,16 +366,12 @@ int pack_read_identity(const char *paths, struct buf *ret, struct io_error *e)
     for (char *rest = copy, *path; (path = strsep(&rest, "\n")) != NULL;) {
         if (*path == '\0')
             return io_fail(e, IO_DENIED, "the name of an identity is empty");
-        if (add_keys(path, &of_age, ret, e) < 0)
+        if (add_keys(path, ret, e) < 0)
             return io_fail(e, IO_DENIED, "cannot read the identity %s: %s", path, e->text);
-    }
-    if (of_age.len > 0) {
-        buf_append_secret(ret, of_age.data, of_age.len);
-        buf_append_secret(ret, "", 1);
     }
     return count_nuls(ret) <= KEY_FILES_MAX
                ? 0
-               : io_fail(e, IO_DENIED, "give fewer than %d SSH keys", KEY_FILES_MAX);
+               : io_fail(e, IO_DENIED, "give at most %d identities", KEY_FILES_MAX);
 }
 
 struct source *unpack(struct source *in, const char *name, struct bytes identity,

@@ -18,7 +18,7 @@ struct pack_options {
 /* Has age try the key. The error never quotes it, because it may be a private one. 0 or -1. */
 int pack_check_recipient(const char *recipient, struct io_error *e);
 /* Whether `identity`, from pack_read_identity, decrypts what is encrypted to the recipient. False for the
- * recipient of a plugin, which is not tried, and for a text with several keys. */
+ * recipient of a plugin, which is not tried. */
 bool pack_is_own_recipient(const char *recipient, struct bytes identity);
 const char *pack_suffix(const struct pack_options *o); /* "", ".zst", ".age" or ".zst.age" */
 bool name_is_encrypted(const char *name);

@@ -8,7 +8,6 @@
 
 #define PREFIX "conclave1"
 #define BLANKS " \t\r\n"
-#define BYTE_ORDER_MARK "\xef\xbb\xbf"
 
 static bool take_hex(char **rest, char *ret, size_t size)
 {
@@ -50,8 +49,6 @@ int trust_token_parse(const char *text, struct trust_token *ret, struct trust_er
     char *rest;
     size_t len;
 
-    if (strncmp(text, BYTE_ORDER_MARK, strlen(BYTE_ORDER_MARK)) == 0)
-        text += strlen(BYTE_ORDER_MARK);
     text += strspn(text, BLANKS);
     for (len = strlen(text); len > 0 && strchr(BLANKS, text[len - 1]) != NULL;)
         len--;

@@ -25,7 +25,7 @@ struct trust_token {
     char secret[TRUST_TOKEN_SECRET_DIGITS + 1];
 };
 
-/* Ignores white space and a byte order mark around the token. The error never quotes the text. */
+/* Ignores white space around the token. The error never quotes the text. */
 int trust_token_parse(const char *text, struct trust_token *ret, struct trust_error *e);
 char *trust_token_format(const struct trust_token *token); /* free() */
 

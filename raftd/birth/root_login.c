@@ -11,6 +11,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/proto/recovery.h"
 #include "lib/util/fs/small_file.h"
+#include "lib/util/text/text_file.h"
 #include "lib/wire/pb.h"
 #include "raftd/core/raft.h"
 #include "raftd/self.h"
@@ -42,6 +43,8 @@ static void hash_password(const struct raftd_self *self, struct buf *hash)
         cost = AUTH_COST_DEFAULT; /* stored warns of that. */
     if (e != 0)
         daemon_fatal(self->daemon, "cannot read %s (root-password-file): %s", path, strerror(-e));
+    if (text_file_decode(&text) != 0)
+        daemon_fatal(self->daemon, "%s (root-password-file): " TEXT_FILE_REFUSAL, path);
     while (text.len != 0 && (text.data[text.len - 1] == '\n' || text.data[text.len - 1] == '\r'))
         text.len--;
     if (text.len == 0 || memchr(text.data, '\n', text.len) != NULL ||

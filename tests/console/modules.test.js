@@ -75,7 +75,6 @@ unit('export-round-trip', () => {
   const editors = [
     (text) => Buffer.from(text),
     (text) => Buffer.from(`\ufeff${text.replaceAll('\n', '\r\n')}`),
-    (text) => Buffer.from(`\ufeff${text}`, 'utf16le'),
   ];
   search(1000, (random) => {
     const entries = random.list(4, (_, i) => ({key: bytes([...random.bytes(4, AWKWARD), 48 + i]), value: random.bytes(6, AWKWARD)}));
@@ -89,6 +88,7 @@ unit('import-names-the-fault', () => {
   const file = (keys) => JSON.stringify({format: 'conclave-export-1', keys});
   for (const [text, message] of [
     ['', /not valid JSON/], ['null', /not an export/], ['key,value\r\n', /CSV/], [[0x7b, 0xe9], /not valid UTF-8/],
+    [[0xff, 0xfe, 0x7b, 0], /not as UTF-16/],
     [file([null]), /Entry 1 needs one string/], [file([{key: 'a', value: 5}]), /"value" or "value_base64"/],
     [file([{key: 'a', value: '', value_base64: ''}]), /needs one string/], [file([{key: '', value: ''}]), /empty/],
     [file([{key: 'a', value_base64: '*'}]), /not valid base64/], [file([{key: '\ud800', value: ''}]), /surrogate/],

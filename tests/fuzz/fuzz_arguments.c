@@ -12,14 +12,13 @@
 #include "lib/conf/conf.h"
 #include "lib/conf/size.h"
 #include "lib/http/http_endpoint.h"
-#include "lib/stream/keys.h"
 #include "lib/trust/token.h"
 #include "lib/util/net/network.h"
-#include "lib/util/text/pasted.h"
+#include "lib/util/text/text_file.h"
 #include "raftd/members/boot_cluster.h"
 #include "tests/fuzz/fuzz_exit.h"
 
-enum part { COMMAND, TXN, TOKEN, MOMENT, LOCATION, NUMBER, ADDRESS, V2_COMMAND, KEYS };
+enum part { COMMAND, TXN, TOKEN, MOMENT, LOCATION, NUMBER, ADDRESS, V2_COMMAND, TEXT_FILE };
 
 /* The command is never run. */
 static void read_command(struct bytes input)
@@ -109,18 +108,13 @@ static void read_moment(struct bytes input)
     assert(r == 0 && again.time_ms == m.time_ms && m.time_ms <= now_ms);
 }
 
-static void read_keys(struct bytes input)
+static void read_text_file(struct bytes input)
 {
-    CLEANUP(buf_fini) struct buf text = BUF_INIT, keys = BUF_INIT;
-    struct key_scan scan = {.at = pasted_clean(input, &text), .line = 1};
-    struct io_error e;
-    int r = keys_split_public(scan.at, &keys, &e);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    assert((r == 0) == (keys.len > 0));
-    for (size_t at = 0; at < keys.len; at += strlen((char *)keys.data + at) + 1)
-        assert(!keys_has_private((char *)keys.data + at));
-    while (keys_next_private(&scan, &keys))
-        assert(memchr(keys.data, '\0', keys.len) == NULL); /* A NUL separates the files for age. */
+    buf_append_bytes(&text, input);
+    if (text_file_decode(&text) == 0)
+        assert(text.len <= input.len && strlen((char *)text.data) == text.len);
 }
 
 /* Nothing that is accepted may add a line to a request. */
@@ -179,11 +173,11 @@ static void read_address(struct bytes input)
 
 static void run(struct bytes input)
 {
-    static fuzz_part *const parts[] = {[COMMAND] = read_command,   [TXN] = read_txn,
-                                       [TOKEN] = read_token,       [MOMENT] = read_moment,
-                                       [LOCATION] = read_location, [NUMBER] = read_number,
-                                       [ADDRESS] = read_address,   [V2_COMMAND] = read_v2_command,
-                                       [KEYS] = read_keys};
+    static fuzz_part *const parts[] = {[COMMAND] = read_command,    [TXN] = read_txn,
+                                       [TOKEN] = read_token,        [MOMENT] = read_moment,
+                                       [LOCATION] = read_location,  [NUMBER] = read_number,
+                                       [ADDRESS] = read_address,    [V2_COMMAND] = read_v2_command,
+                                       [TEXT_FILE] = read_text_file};
 
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
@@ -214,10 +208,7 @@ static void seed(struct fuzz_corpus *c)
         {MOMENT, "Mon Mar  2 01:55:07 PM UTC 2026"},
         {MOMENT, "Mon 2026-03-02 13:55:07 UTC; 1 week 2 days ago"},
         {MOMENT, "@1772459707.5"},
-        {KEYS, "\ufeff# public key: age1qp\r\nssh-ed25519 AAAAC3 a@b,\"age1zr\" # c"},
-        {KEYS, "# a\n> AGE-SECRET-KEY-1QP\\n ZR\n;AGE-PLUGIN-A-1"},
-        {KEYS, "-----BEGIN A PRIVATE KEY----- YQ==\n-----END A PRIVATE KEY-----"},
-        {KEYS, "\xff\xfe\x1c\x20\x3d\xd8\x11\xdd"},
+        {TEXT_FILE, "\ufeff# caf\u00e9\r\na\r\n"},
         {LOCATION, "bucket/a/b|http://[::1]:9000/p/|r|path"},
         {LOCATION, "bucket||cn-north-1|"},
         {NUMBER, "1.5GiB"},

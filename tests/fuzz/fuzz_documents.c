@@ -136,15 +136,11 @@ static void run(struct bytes input)
 
 static void add_exports(struct fuzz_corpus *c)
 {
-    CLEANUP(buf_fini) struct buf file = BUF_INIT, utf16 = BUF_INIT;
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
 
     put_export(&file, &(struct key_value){
                           .key = BYTES_LIT("k\""), .value = BYTES_LIT("\xff"), .lease = 1});
     fuzz_add_kind(c, EXPORT, buf_bytes(&file));
-    buf_append_bytes(&utf16, BYTES_LIT("\xff\xfe"));
-    for (size_t i = 0; i < file.len; i++)
-        buf_append(&utf16, (uint8_t[]){file.data[i], 0}, 2);
-    fuzz_add_kind(c, EXPORT, buf_bytes(&utf16));
     fuzz_add_kind(
         c, EXPORT,
         BYTES_LIT("\xef\xbb\xbf{\"header\":{},\"kvs\":[{\"key\":\"YQ==\",\"value\":\"Yg==\","

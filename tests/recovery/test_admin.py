@@ -108,7 +108,7 @@ def refusals_change_nothing(h, bucket):
     h.refuses(1, "needs credentials", "backup", "--to", url, env={"AWS_ENDPOINT_URL": bucket.endpoint})
     h.refuses(1, "one profile", "backup", "--to", url, "--credentials-file=two")
     h.refuses(1, "Nothing was changed", "backup", "--to", url, env=env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
-    h.refuses(1, "Nothing was changed", "backup", "--to", url, "--encrypt-to=age1nonsense", env=env)
+    h.refuses(2, "malformed recipient", "backup", "--to", url, "--encrypt-to=age1nonsense", env=env)
     h.refuses(2, "public key", "backup", "--to", url, "--encrypt-to", (h.root / "key").read_text().split()[-1], env=env)
     h.refuses(2, "credentials", "backup", "--to", f"s3://id:{SECRET_ACCESS_KEY}@backups/prod", env=env)
     h.refuses(2, "or --no-encryption", "backup", "--to", url, env=env)

@@ -51,7 +51,6 @@ def test_round_trip(seed, keys=400):
         document = json.loads(export)
         rnd.shuffle(document["keys"])
         files = {"as it is": export, "BOM and CRLF": b"\xef\xbb\xbf" + export.replace(b"\n", b"\r\n"), "gzip": gzip.compress(export),
-                 "UTF-16LE": ("\ufeff" + export.decode()).encode("utf-16-le"), "UTF-16BE": ("\ufeff" + export.decode()).encode("utf-16-be"),
                  "reformatted": json.dumps(dict(reversed(document.items())), indent=2).encode(),
                  "get": run(m, "get", "--prefix", "", "-w", "json", "--hex").stdout,
                  "etcdctl": run(m, "get", "--prefix", "", "-w", "json", program=shutil.which("etcdctl") or "etcdctl").stdout}
@@ -99,7 +98,7 @@ def test_rules():
                 (HEAD + b'{"key":"k","value":"","value_base64":""}]}', "either"), (HEAD + b'{"key":"k","value_base64":"!"}]}', "base64"),
                 (HEAD + b'{"key":"k","value":"\\ud800"}]}', "line 3"), (HEAD + b'{"key":"k","value":"\xe9"}]}', "UTF-8"),
                 (HEAD + b'{"key_base64":"Zmlyc3Q=","value":""}]}', 'line 3: the key "first" occurs twice'),
-                (file_of().decode().encode("utf-16-le"), "UTF-8"), (file_of().decode().encode("utf-16")[:-1], "UTF-16"),
+                (file_of().decode().encode("utf-16-le"), "UTF-8"), (file_of().decode().encode("utf-16"), "UTF-16"),
                 (b'{"header":{},"count":3}', "--count-only"),
                 (run(m, "get", "--prefix", "", "--keys-only", "-w", "json").stdout, "--keys-only"),
                 (run(m, "get", "--prefix", "", "--limit=1", "-w", "json").stdout, "only 1 of 3"),

@@ -48,7 +48,7 @@ def proxy_to(bucket: Bucket, login: bytes) -> Iterator[int]:
 def test_all_commands_take_the_way_of_a_profile():
     with host() as h, Bucket(region="eu-west-3", page_size=100) as bucket, proxy_to(bucket, b"me:proxy@word") as port:
         (h.root / "keys").write_text(f"[default]\naws_access_key_id = other\n[prod]\naws_access_key_id = {ACCESS_KEY_ID}\n"
-                                     f"aws_secret_access_key = {SECRET_ACCESS_KEY}\n", encoding="utf-16")
+                                     f"aws_secret_access_key = {SECRET_ACCESS_KEY}\n", encoding="utf-8-sig", newline="\r\n")
         (h.root / "way").write_text(f"http_proxy=http://me:proxy%40word@127.0.0.1:{port}\n[profile prod]\nregion = eu-west-3\n"
                                     "endpoint_url = http://s3.invalid\ns3 =\n  addressing_style = virtual\n")
         files = "--credentials-file=way", "--credentials-file=keys"
@@ -65,15 +65,17 @@ def test_all_commands_take_the_way_of_a_profile():
         expect("the value", h.value(), b"value")
 
 
-def test_every_pasted_key_counts():
+def test_age_judges_the_keys():
     with host() as h:
         location = h.root / "location"
         a, b, c, d = ssh_key(h.root / "a"), ssh_key(h.root / "b"), h.recipient, age_key(h.root / "d")
         withdrawn = ssh_key(h.root / "other")
         ssh, age, other = ((h.root / name).read_text() for name in ("a", "key", "other"))
-        for text in (f"{a} ecdsa-sha2-nistp256 AAAA{'E2Vj' * 9}", f"{a} {c[1:]}", f"{a} # was {c}", f"# {c}", f"{c} x", age):
-            h.refuses(2, "takes a public key", "backup", "--to", location, "--encrypt-to", text)
-        h.run("backup", "--to", location, "--encrypt-to", f'\ufeff# {withdrawn}\r\n\r\n {a},{c} {b}{a}\r\nPublic key: "{d}"; # safe\r\n')
+        for text, cause in ((f"# {c}", "takes a public key"), (c[:-1], "malformed recipient"), (f"{c},{d}", "age cannot encrypt"), (age, "is a private key"),
+                            (ssh, "is a private key"), (f"{a} {age.split()[-1]}", "is a private key"), (age[-50:], "unknown recipient type")):
+            said = h.run("backup", "--to", location, f"--encrypt-to={text}", status=2)
+            expect(said, (cause in said, age[-30:-10] in said, h.settings_file.exists(), location.exists()), (True, False, False, False))
+        h.run("backup", "--to", location, "--encrypt-to", f"\ufeff# {withdrawn}\r\n\r\n{a}\r\n{c}\n{b}\n{a}", "--encrypt-to", d)
         expect("the recipients", json.loads(h.settings_file.read_text())["recipients"], [a, c, b, d])
 
         def fetch(*contents):
@@ -86,12 +88,11 @@ def test_every_pasted_key_counts():
             return done.returncode, done.stderr
 
         for key in ssh, age:
-            for i, contents in enumerate(([key, other], [other + key], [key.replace("\n", " \r\n\u00a0").encode("utf-16")],
-                                          [f"Public key: {c}\n> " + key.replace("\n", "\n> ")], [" ".join(key.split())],
-                                          [json.dumps({"key": key})], [key[:-45] + "\n" + key[-45:]])):
+            for i, contents in enumerate(([key, other], ["\ufeff" + key.replace("\n", "\r\n")])):
                 status, said = fetch(*contents)
                 expect(f"form {i}: {said}", status, 0)
-        for content, text in ((age[:-3] + "\n" + ssh, "line 3"), (age + ssh[:200], "line 4"), (c, "public key"), (other, "no identity matched")):
+        for content, text in ((age[:-3] + "\n" + ssh, "line 3"), (ssh[:200], "(age: ssh: no key found)"), (c, "unknown identity type"),
+                              (age.encode("utf-16"), "UTF-16"), (age.encode("utf-16-le"), "UTF-16"), (other, "no identity matched")):
             status, said = fetch(content)
             expect(said, (status, text in said), (4, True))
         h.member.stop()

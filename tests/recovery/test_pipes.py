@@ -62,11 +62,13 @@ def test_packing():
                   tool.fails("denied", "the name of a file", "-i", private, "unpack", data=packed)]
         for recipient in recipients:
             tool("check", recipient)
-            tool.fails("failed", "is the public key complete?", "check", recipient[:40])
+            tool.fails("failed", "age cannot encrypt: malformed", "check", recipient[:40])
         for recipient in (private, private.lower(), f"{recipients[1]} {private}", pathlib.Path("ssh").read_text()):
             errors += [tool.fails("failed", "is a private key", *words) for words in (["check", recipient], ["-r", recipient, "pack"])]
+        errors.append(tool.fails("failed", "unknown recipient type", "check", private[15:]))
         expect("no error has the key", [e for e in errors if private[20:40] in e.upper() or "BEGIN" in e], [])
-        tool.fails("failed", "must be one public key", "check", "--passphrase")
+        tool.fails("failed", "unknown recipient type", "check", "--passphrase")
+        tool.fails("failed", "must be one public key", "check", f"{recipients[1]}\n{recipients[0]}")
         tool.having(PATH=f"{top}/nowhere").fails("failed", "in the package age", "check", recipients[0])
 
         rng = random.Random(3)

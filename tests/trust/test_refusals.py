@@ -55,7 +55,7 @@ def test_bad_tokens_admit_nobody():
         expect("hosts", [h["name"] for h in e.first.ask("overview")["hosts"]], ["n1"])
         expect("a secret is stored", secret in e.first.read("authority/registry.json"), False)
         e.first.expect_not_logged(secret)
-        x.enroll("\ufeff" + e.token() + "\r\n")
+        x.enroll(e.token() + "\r\n")
 
 
 @needs_driver

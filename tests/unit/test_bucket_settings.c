@@ -27,7 +27,7 @@ static const struct row {
      .wanted = "id hush r http://s *"},
     {"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=hush\n", .wanted = "id hush *"},
     {"AWS_ACCESS_KEY_ID=id", OTHER, .wanted = "id *"},
-    {"set -a\n export AWS_ACCESS_KEY_ID='id' # mine\n$Env:AWS_SECRET_ACCESS_KEY = \u201chush # 1\u201d;\n" URL,
+    {"set -a\n export AWS_ACCESS_KEY_ID='id' # mine\n$Env:AWS_SECRET_ACCESS_KEY = \"hush # 1\";\n" URL,
      "", .wanted = "id hush # 1 http://s *"},
     {"AWS_ACCESS_KEY_ID=id ; mine\nAWS_SECRET_ACCESS_KEY=$hush #1=", "",
      .wanted = "id $hush #1= *"},
@@ -98,7 +98,6 @@ static void save(const char *path, const char *text, enum form form)
     if (text == NULL)
         return;
     file = fopen(path, "we");
-    form = strstr(text, "\u201c") != NULL ? PLAIN : form;
     (void)fputs(form == WINDOWS ? "\ufeff" : form == UTF16 ? "\xff\xfe" : "", file);
     for (; *text != '\0'; text++) {
         if (*text == '\n' && form == WINDOWS)
@@ -148,7 +147,7 @@ Test(bucket_settings, forms)
                                          "proxy",         "proxy_credentials", "no_proxy"};
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++)
-        for (enum form form = PLAIN; form <= UTF16; form++) {
+        for (enum form form = PLAIN; form <= WINDOWS; form++) {
             json_auto_t *settings = settings_of(&rows[i], form);
             CLEANUP(buf_fini) struct buf got = BUF_INIT;
             const char *wanted = rows[i].wanted;
@@ -161,6 +160,12 @@ Test(bucket_settings, forms)
                                      : strcmp((char *)got.data, wanted) == 0,
                       "row %zu: %s; %s", i, (char *)got.data, said);
         }
+}
+
+Test(bucket_settings, utf_16_is_refused)
+{
+    cr_expect_null(settings_of(&rows[0], UTF16));
+    cr_expect(strstr(said, "line 1: the text is in UTF-16") != NULL, "%s", said);
 }
 
 Test(bucket_settings, no_single_typo_leads_to_amazon)

@@ -12,11 +12,6 @@ Test(yaml_edit, changes_only_the_key)
         {"# note", "a", "1", "# note\na: 1\n"},
         {"a: 1 # why\nb: 2\n", "a", "3", "a: 3 # why\nb: 2\n"},
         {"# \xc3\xa4\xc3\xb6\na: 1\r\nb: 2\r\n", "b", "3", "# \xc3\xa4\xc3\xb6\na: 1\r\nb: 3\r\n"},
-        {"\xef\xbb\xbf"
-         "a: 1\nb: 2\n",
-         "b", "3",
-         "\xef\xbb\xbf"
-         "a: 1\nb: 3\n"},
         {"a:\nb: 2\n", "a", "1", "a: 1\nb: 2\n"},
         {"a: 1\nb: 2", "c", "3", "a: 1\nb: 2\nc: 3\n"},
         {"a: 1 # why\nb: 2\n", "a", NULL, "b: 2\n"},

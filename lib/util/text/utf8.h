@@ -13,7 +13,5 @@ size_t utf8_len(struct bytes text);
 
 bool utf8_valid(struct bytes text);
 void utf8_append(struct buf *out, uint32_t c);
-/* Appends the text if its byte-order mark or its zero bytes show it to be UTF-16. False: they do not. */
-bool utf8_from_utf16(struct bytes file, struct buf *ret);
 
 #endif
