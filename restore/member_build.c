@@ -244,7 +244,7 @@ static uint64_t restored_incarnation(const struct kv_import_result *i)
                               i->v2_count};
     uint64_t number = sha256_u64(bytes_of(facts, sizeof(facts)));
 
-    /* Releases up to 0.3.0 skip no auth revisions, so they restore users to a different state. */
+    /* A directory that 0.3.0 has restored skipped no auth revisions, so its users differ. */
     number += i->user_count > 0;
     return number != 0 ? number : 1;
 }

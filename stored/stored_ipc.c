@@ -33,11 +33,9 @@
 #include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
-#include "stored/upkeep/auto_compact.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
 #include "stored/upkeep/offsite_mark.h"
-#include "stored/upkeep/orphans.h"
 #include "stored/watch/watch_service.h"
 
 /* The context for the callbacks of the link to one gatewayd. */
@@ -141,8 +139,6 @@ static int on_role(struct stored *s, const struct ipc_frame *f)
     stored_auth_propose_key(s->auth);
     stored_steps_check_ready(s);
     stored_leases_role(s->leases);
-    stored_orphans_work(s->orphans);
-    stored_auto_compact_on_role(s->auto_compact);
     stored_offsite_mark_on_role(s->offsite_mark);
     stored_turn_request(s->turn);
     return 0;

@@ -282,22 +282,16 @@ const char *datadir_displaced(const struct datadir *d)
     return d->wal_fd >= 0 && file_is_displaced(d->wal_fd, d->wal_path) ? d->wal_path : NULL;
 }
 
-/* Releases up to 0.3.0 replace the note with one that lacks this line, so a downgrade shows too. Returns
- * the line, or nothing if the next start has to try again. */
+/* A note without this line is of 0.3.0 or earlier, whose members can differ without knowing it.
+ * Returns the line, or nothing if the next start has to try again. */
 static const char *request_comparison(const struct datadir *d)
 {
     CLEANUP(freep) char *compares = note_value(d, "compares");
     CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, d->path);
     int r = 0;
 
-    if (compares == NULL && datadir_has(member, DATA_RAFTD_LOCK)) {
-        CLEANUP(freep) char *mark = finding_read(member, DATA_UNCOMPARED);
-
-        /* The chain hashes no longer suffice once an earlier release has served the keyspace. */
-        if (mark != NULL && strcmp(mark, UNCOMPARED_RESTORE) == 0)
-            finding_remove(member, DATA_UNCOMPARED);
+    if (compares == NULL && datadir_has(member, DATA_RAFTD_LOCK))
         r = finding_write(member, DATA_UNCOMPARED, "", true);
-    }
     if (r < 0)
         log_error("cannot write %s/" DATA_UNCOMPARED ": %s; this member will request the "
                   "comparison that follows an upgrade only at its next start",

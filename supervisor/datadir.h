@@ -40,7 +40,7 @@ int datadir_try_lock(struct datadir *d, pid_t *ret_holder);
 int datadir_lock_wal(struct datadir *d, char **ret_why);
 /* Returns the path of the data or WAL directory if it is no longer the locked one, else NULL. */
 const char *datadir_displaced(const struct datadir *d);
-/* Notes who we are, and reserves generations durably. After an earlier release, it also marks the
+/* Notes who we are, and reserves generations durably. In an old directory, it also marks the
  * keyspace for a comparison (lib/datadir/uncompared.h). */
 int datadir_note(struct datadir *d);
 uint64_t datadir_next_generation(struct datadir *d);

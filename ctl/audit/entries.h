@@ -35,7 +35,7 @@ struct entry {
     bool is_unknown;  /* its result */
     bool is_expiry;
     uint64_t ended_lease;  /* 0: none */
-    bool names_ended_keys; /* Earlier releases do not, nor does a line with an unknown result. */
+    bool names_ended_keys; /* Old logs do not, nor does a line with an unknown result. */
     struct change *changes;
     size_t change_count;
 };

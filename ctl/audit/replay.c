@@ -154,7 +154,7 @@ static void end_lease(struct replay *r, const struct entry *e, const struct chan
 
         if (key->last_lease != e->ended_lease)
             continue;
-        /* Earlier releases do not record that a put keeps the lease. */
+        /* Old logs do not record that a put keeps the lease. */
         if (!has_left || !e->names_ended_keys) {
             report(r, e, &c,
                    has_left || key->lease_revision <= r->gap ? UNCERTAIN_LEASE : UNCERTAIN_NONE);
@@ -166,7 +166,7 @@ static void end_lease(struct replay *r, const struct entry *e, const struct chan
         if (!has_left)
             forget(r, key);
     }
-    /* With the logs of an earlier release, a row for each revocation would bury the answer. */
+    /* With old logs, a row for each revocation would bury the answer. */
     if (!is_settled && e->names_ended_keys)
         report(r, e, omitted, UNCERTAIN_OMITTED);
     else if (!is_settled && entries_place(r->all, e) == 0)

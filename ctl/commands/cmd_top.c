@@ -49,8 +49,7 @@ static char *refusal_text(const struct v2_peer *peer, const struct v2_answer *an
     json_auto_t *json = json_loadb((const char *)text.data, text.len, 0, NULL);
 
     if (answer->status == 404)
-        return xasprintf("%s does not report activity: it is etcd, or Conclave before 0.2.0",
-                         peer->url);
+        return xasprintf("%s does not report activity: it may be etcd", peer->url);
     if (*field_text(json, "message") != '\0')
         text = bytes_str(field_text(json, "message"));
     text.len = MIN(text.len, (size_t)ERROR_BYTES_MAX);

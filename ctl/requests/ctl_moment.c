@@ -7,25 +7,6 @@
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
 
-/* During an upgrade only some members have the method. Round robin passes over those that are still
- * connecting, so each is asked by itself. */
-static ProtobufCMessage *ask_each(struct ctl *c, const Conclavepb__TimesRequest *request)
-{
-    ProtobufCMessage *response = NULL;
-
-    for (size_t i = 0; i < c->endpoint_count && response == NULL; i++) {
-        CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-        struct grpc_channel *one = ctl_connect_one(c, c->endpoints[i], &error);
-
-        if (one == NULL)
-            continue;
-        (void)grpc_channel_unary(one, &etcd_method_times, &request->base, c->command_ns, &response,
-                                 &error);
-        grpc_channel_free(one);
-    }
-    return response;
-}
-
 Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__TimesRequest *request,
                                             bool retries)
 {
@@ -40,8 +21,6 @@ Conclavepb__TimesResponse *ctl_moment_times(struct ctl *c, const Conclavepb__Tim
     while (code != 0 && retries && ctl_retry(c, since_ns, &error));
     if (code != 0 && code != GRPC_UNIMPLEMENTED)
         ctl_die(CTL_EXIT_ERROR, "%s", error.message);
-    if (code != 0 && c->endpoint_count > 1)
-        response = ask_each(c, request);
     r = (Conclavepb__TimesResponse *)(void *)response;
     if (r != NULL && (r->header == NULL || r->n_times_ms != request->n_revisions ||
                       r->n_revisions != request->n_times_ms))

@@ -1,4 +1,4 @@
-/* How full the keyspace is: from Status, and from the metrics for what etcd and 0.3.0 omit there. */
+/* How full the keyspace is: from Status, and from the metrics where Status does not tell. */
 #ifndef CONCLAVE_CTL_STORE_USAGE_H
 #define CONCLAVE_CTL_STORE_USAGE_H
 

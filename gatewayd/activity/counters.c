@@ -2,8 +2,7 @@
  * See counters.h. The window is a ring of periods, of which the oldest is cleared for reuse.
  *
  * A report is: u32 milliseconds, the total's counts, and for each list a u16 number of rows, each
- * with its name, counts and credits. Later releases may append more, and earlier ones end before
- * ACTIVITY_HELD_BACK.
+ * with its name, counts and credits. Later releases may append more.
  */
 #include "gatewayd/activity/counters.h"
 
@@ -197,8 +196,6 @@ static int64_t read_report(struct activity_counts *rates, struct bytes report)
     for (size_t column = 0; rates != NULL && column < HITTER_COLUMNS; column++)
         rates->total[column] += counts[column];
     for (size_t list = 0; list < ACTIVITY_LIST_COUNT; list++) {
-        if (list == ACTIVITY_HELD_BACK && r.pos == r.end)
-            break;
         for (size_t left = wire_get_u16(&r); left > 0 && !r.bad; left--) {
             struct bytes name = wire_get_bytes(&r);
 

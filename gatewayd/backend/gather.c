@@ -61,19 +61,14 @@ static bool is_pending(const struct awaited *m)
 
 static const char *absence_of(const struct awaited *m)
 {
-    if (m->reach == PROTO_REPORT_UNSUPPORTED)
-        return "its release sends no reports";
-    if (m->reach == PROTO_REPORT_UNREACHABLE)
+    if (m->reach != PROTO_REPORT_ASKED)
         return "no connection to its peer port";
     return is_pending(m) ? "no response in time" : "its gatewayd sent no report";
 }
 
 static struct gather_member describe(const struct awaited *m, struct bytes *parts)
 {
-    struct gather_member member = {.id = m->id,
-                                   .name = m->name,
-                                   .is_unsupported = m->reach == PROTO_REPORT_UNSUPPORTED,
-                                   .parts = parts};
+    struct gather_member member = {.id = m->id, .name = m->name, .parts = parts};
 
     for (size_t k = 0; k < m->expected; k++)
         if ((m->present >> k & 1) != 0)

@@ -38,7 +38,6 @@ struct gather_member {
     uint64_t id;
     const char *name;    /* "": it has never started */
     const char *absence; /* why there is no part, for people; NULL: there is at least one */
-    bool is_unsupported; /* It is connected, but its release has no reports. */
     bool is_complete;    /* Every running gatewayd has sent its part. */
     const struct bytes *parts;
     size_t part_count;

@@ -4,12 +4,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <time.h>
-#include <unistd.h>
 #include "gatewayd/backend/backend.h"
-#include "lib/http/http_path.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
-#include "lib/proto/removal.h"
 #include "lib/server/request.h"
 #include "lib/server/server.h"
 #include "lib/util/cluster/member_id.h"
@@ -84,23 +81,10 @@ bool member_change_needs_read_index(const struct backend *b)
     return raft->leader_id == 0 || raft->leader_id != raft->member_id;
 }
 
-static bool is_mixed(const struct server_conf *conf)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" PROTO_REMOVAL_MIXED_FILE, conf->trust_dir);
-
-    return access(path, F_OK) == 0;
-}
-
 int member_change_check(const struct server_conf *conf, const struct server_request *request,
-                        bool auth_enabled, struct bytes change)
+                        bool auth_enabled)
 {
-    bool is_admin = server_request_is_admin(request);
-    struct proto_conf_change decoded;
-
-    if (server_conf_is_managed(conf) && !auth_enabled && !is_admin)
+    if (server_conf_is_managed(conf) && !auth_enabled && !server_request_is_admin(request))
         return OUT_MEMBERS_MANAGED;
-    if (proto_conf_change_decode(change, &decoded) != 0 || decoded.op != PROTO_CONF_REMOVE ||
-        (is_admin && http_query_has(http_req_path(request->http), PROTO_REMOVAL_HANDLES_KEY, NULL)))
-        return OUT_OK;
-    return server_conf_has_trust_dir(conf) && is_mixed(conf) ? OUT_REMOVAL_MIXED : OUT_OK;
+    return OUT_OK;
 }

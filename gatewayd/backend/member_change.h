@@ -29,8 +29,8 @@ bool member_change_needs_read_index(const struct backend *b);
 
 /* In a managed cluster, a change needs the admin socket or a root user. The usual checks make sure of
  * the user, but pass everybody while the auth of the request's API is off. Returns OUT_OK, or the outcome
- * that refuses the encoded proto_conf_change. */
+ * that refuses the change. */
 int member_change_check(const struct server_conf *conf, const struct server_request *request,
-                        bool auth_enabled, struct bytes change);
+                        bool auth_enabled);
 
 #endif

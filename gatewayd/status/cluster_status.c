@@ -41,7 +41,7 @@ static double open_descriptors(struct bytes metrics)
  * `text`, because a look-up finds the first line of a series. */
 static struct brief combine(const struct gather_member *m, struct buf *text)
 {
-    struct brief b = {.id = m->id, .absence = m->absence, .is_older = m->is_unsupported};
+    struct brief b = {.id = m->id, .absence = m->absence};
     struct bytes fullest = BYTES_EMPTY;
 
     for (size_t i = 0; i < m->part_count; i++) {

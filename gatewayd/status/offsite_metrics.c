@@ -92,6 +92,6 @@ void offsite_metrics(const char *path, uint64_t cluster_id, int64_t now_ms, stru
             b, "conclave_offsite_location_checksum",
             "A checksum of the name of the off-host backup location. It should be the same on all members.",
             crc32c(0, s.location, strlen(s.location)));
-    if (*s.timeline != '\0') /* The service of 0.3.0 names none, and does not rehearse. */
+    if (*s.timeline != '\0') /* Without a timeline there is nothing to rehearse. */
         put_rehearsal(&s, b);
 }

@@ -90,14 +90,8 @@ void v2_refuse(struct gatewayd *gw, struct http_req *req, enum v2_error_code cod
 
 const char *v2_outcome_text(int outcome)
 {
-    switch (outcome) {
-    case OUT_NOT_CAPABLE:
-        return "etcdserver: not capable: some members of the cluster have a release without API 2";
-    case OUT_NOT_PROPOSED: /* gRPC's words for a time that is over */
-        return grpc_status_of_outcome(OUT_TIMEOUT).text;
-    default:
-        return grpc_status_of_outcome(outcome).text;
-    }
+    /* The text of OUT_NOT_PROPOSED is gRPC's, for a time that is over. */
+    return grpc_status_of_outcome(outcome == OUT_NOT_PROPOSED ? OUT_TIMEOUT : outcome).text;
 }
 
 void v2_refuse_outcome(struct gatewayd *gw, struct http_req *req, int outcome)

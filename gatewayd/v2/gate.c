@@ -6,14 +6,14 @@
  * user may read, and the v3 root user may set up v2 authentication. Nobody may write a key.
  *
  * A cluster may have had v3 logins and anonymous v2 clients before this rule applied to it, in etcd or
- * in an earlier release. The gate therefore stays open for a used store, until it has the role
+ * in old data. The gate therefore stays open for a used store, until it has the role
  * PROTO_V2_ROLE_CLOSED. The v3 `auth enable` creates that role, and so does the v2 `auth disable`
  * while v3 logins are on.
  *
  * A cluster that was migrated from etcd keeps etcd's default, and has a v2 API only where enable-v2 is
  * set explicitly: etcd's directory can hold v2 keys that no client has been able to read for years.
  *
- * The decision is made before anything is proposed, so members of all releases apply the same.
+ * The decision is made before anything is proposed, so the result of an entry does not depend on it.
  */
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/backend/guard.h"

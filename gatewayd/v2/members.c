@@ -220,8 +220,7 @@ static void on_changed(struct backend_call *backend, int outcome, struct bytes p
 static void propose(struct v2_call *call)
 {
     int outcome = member_change_check(&call->gw->conf->server, server_request_of(call->req),
-                                      backend_auth_state(call->gw->backend)->v2_enabled,
-                                      buf_bytes(&call->body));
+                                      backend_auth_state(call->gw->backend)->v2_enabled);
 
     if (outcome != OUT_OK) {
         v2_refuse_message(call, 403, v2_outcome_text(outcome));

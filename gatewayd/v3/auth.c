@@ -280,10 +280,8 @@ static void on_token(struct backend_call *backend, int outcome, struct bytes par
         return;
     }
     /* etcd waits for the index of a token that looks like its own, so after a return to etcd, whose
-     * log starts over, requests would time out and never be refused. 0.2.0 rejects the suffix,
-     * but a member of it that can serve is known to the leader, which reports it to this one. */
-    snprintf(token, sizeof(token), "%.*s.%" PRIu64 "%s", TOKEN_LETTERS, l->letters, index,
-             backend_status(call->gw->backend)->knows_of_earlier_release ? "" : "c");
+     * log starts over, requests would time out and never be refused. */
+    snprintf(token, sizeof(token), "%.*s.%" PRIu64 "c", TOKEN_LETTERS, l->letters, index);
     reply_token(call, wire_rest(&r), bytes_str(token));
     explicit_bzero(token, sizeof(token));
 }

@@ -6,7 +6,7 @@
  * Logins must not leave the v2 keys to anonymous clients. Without v2 authentication, the call closes the
  * v2 API first. With it, the call is refused while the role guest has permissions.
  *
- * The checks precede the proposal, because earlier releases would apply the entry regardless. If v2
+ * The checks precede the proposal, because old entries must replay with the same result. If v2
  * authentication is enabled in between, the result is that of the opposite order.
  */
 #include <string.h>

@@ -39,9 +39,8 @@ static struct buf *new_body(struct grpc_call *call)
 
 static void propose_body(struct grpc_call *call, const struct buf *body)
 {
-    int outcome =
-        member_change_check(&call->gw->conf->server, call->base.request,
-                            backend_auth_state(call->gw->backend)->enabled, buf_bytes(body));
+    int outcome = member_change_check(&call->gw->conf->server, call->base.request,
+                                      backend_auth_state(call->gw->backend)->enabled);
 
     if (outcome == OUT_OK)
         grpc_forward_proposal_of(call, PROTO_KIND_CONF_CHANGE, buf_bytes(body));

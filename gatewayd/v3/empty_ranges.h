@@ -2,16 +2,15 @@
  * Rewrites a write that names an empty range, whose end is not above its key.
  *
  * As in etcd, such a range needs the permission for its key. But an entry with one is denied to all
- * users except root, because releases up to 0.3.0 apply it so and may share the cluster or the log.
- * Each empty range is therefore replaced by something that every release applies alike, that needs
- * exactly that permission, and that changes nothing:
+ * users except root, because old entries must replay with that result. Each empty range is
+ * therefore replaced by something that needs exactly that permission, and that changes nothing:
  *
  *   a compare     one of the key's version that is always true, or always false
  *   a range       a nested txn that counts the key, at the same revision
  *   a deletion    a txn without compares that deletes the key if they fail
  *
  * Only the member that was asked builds the response. The txns tell it what they stand for
- * (kv_txn_request.stands_for), in a field that earlier releases skip.
+ * (kv_txn_request.stands_for), in a field that etcd does not have.
  */
 #ifndef CONCLAVE_GATEWAYD_V3_EMPTY_RANGES_H
 #define CONCLAVE_GATEWAYD_V3_EMPTY_RANGES_H

@@ -6,7 +6,6 @@
 #include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/proto/freeze.h"
-#include "lib/proto/offsite_mark.h"
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
 
@@ -14,7 +13,7 @@ static void alarm_request(struct grpc_call *call)
 {
     Etcdserverpb__AlarmRequest *request =
         etcdserverpb__alarm_request__unpack(NULL, call->base.message.len, call->base.message.data);
-    bool get, advances_freeze, sets_mark;
+    bool get, advances_freeze;
 
     if (request == NULL) {
         grpc_fail_outcome(call, OUT_MALFORMED);
@@ -23,17 +22,12 @@ static void alarm_request(struct grpc_call *call)
     get = request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__GET;
     advances_freeze = request->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE &&
                       freeze_is_row((uint32_t)request->alarm);
-    sets_mark = (uint32_t)request->alarm == OFFSITE_MARK_ROW;
     etcdserverpb__alarm_request__free_unpacked(request, NULL);
     /* A freeze can end the service for good, so only the member's own host may advance one. */
     if (advances_freeze && !server_request_is_admin(call->base.request))
         grpc_fail_outcome(call, OUT_PERMISSION_DENIED);
     else if (get)
         grpc_forward_read(call, PROTO_READ_ALARMS, true);
-    else if (sets_mark && backend_status(call->gw->backend)->knows_of_earlier_release)
-        server_call_end(
-            &call->base, GRPC_FAILED_PRECONDITION,
-            "a member runs release 0.2.0 or earlier, which would take this for an alarm");
     else
         grpc_forward_proposal(call, PROTO_KIND_ALARM);
 }

@@ -85,8 +85,8 @@ static void fail(struct grpc_call *call, int outcome)
         server_call_end(
             &call->base, GRPC_PERMISSION_DENIED,
             "etcdserver: permission denied: v2 authentication protects this snapshot; give "
-            "conclavectl a v2 user with the role root in --user or ETCDCTL_USER (etcdctl and "
-            "earlier releases of conclavectl cannot send one)");
+            "conclavectl a v2 user with the role root in --user or ETCDCTL_USER (etcdctl "
+            "cannot send one)");
     else
         grpc_fail_outcome(call, outcome);
 }

@@ -114,10 +114,6 @@ static const struct grpc_status table[OUT_COUNT] = {
         {GRPC_PERMISSION_DENIED,
          "etcdserver: only an administrator changes the members of this cluster: "
          "use `conclave join` and `conclave remove` on its hosts"},
-    [OUT_REMOVAL_MIXED] =
-        {GRPC_FAILED_PRECONDITION,
-         "etcdserver: a member runs release 0.3.0 or earlier, so this request would not revoke the host's key: "
-         "run `conclave remove NAME` on a member instead"},
     [OUT_READ_TOO_SLOW] = {GRPC_UNAVAILABLE,
                            "etcdserver: read canceled: it was too slow and held old data; retry"},
     /* as etcd's raft says it, which its server passes on */

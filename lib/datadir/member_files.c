@@ -15,7 +15,7 @@
 #include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
-/* Older releases read the first line and ignore the checksum after it. Returns that line's length. */
+/* Returns the length of the first line, which is all that an old file has. */
 static size_t encode_id(const struct db_id *id, struct buf *out)
 {
     size_t line;

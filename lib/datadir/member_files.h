@@ -26,7 +26,7 @@
 
 struct db_id {
     uint64_t cluster_id, member_id;
-    bool has_checksum; /* Older releases wrote none. */
+    bool has_checksum; /* An old file has none. */
 };
 
 /* Returns 0, -ENOENT, -EBADMSG if the file is corrupt, or another negative errno. */

@@ -1,7 +1,7 @@
 /*
  * member/uncompared exists while the keyspace has yet to be compared with those of the other members
- * (raftd/upkeep/comparison.h). The supervisor creates it empty after an earlier release has run, which
- * works on a full disk too. Earlier releases ignore it.
+ * (raftd/upkeep/comparison.h). The supervisor creates it in a directory that 0.3.0 or an
+ * earlier release has served last. It is empty then, which works on a full disk too.
  */
 #ifndef CONCLAVE_DATADIR_UNCOMPARED_H
 #define CONCLAVE_DATADIR_UNCOMPARED_H

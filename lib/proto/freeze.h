@@ -15,8 +15,7 @@
 /* "The sender" is the member that received the request; "the number" is the field memberID. */
 enum freeze_row {
     /* GET reads the member's own rows, without a quorum, and ACTIVATE reads them through the log.
-     * DEACTIVATE cancels everything. Each response has this row, by which it differs from that of
-     * an earlier release. */
+     * DEACTIVATE cancels everything. Each response has this row. */
     FREEZE_STATE = 0x46520000,
     /* A row for each member whose host is ready. ACTIVATE adds the sender. DEACTIVATE removes the
      * member with that number, and thaws the state. */

@@ -1,6 +1,6 @@
 /*
  * A FORWARD of keep-alives that names their callers, so that the leader checks the permissions: the
- * member that forwards them may lag. Release 0.3.0 knows only the bare items.
+ * member that forwards them may lag. A FORWARD of remaining TTLs is only the items.
  *
  *     u8 PROTO_FORWARD_RENEWALS, bytes items, and for each caller: u32 its items, bytes its stamp
  *

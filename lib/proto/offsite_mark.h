@@ -3,8 +3,7 @@
  * host that has their settings, and snapshot files carry it.
  *
  * It is a row of the alarm table, and a request is a DEACTIVATE of its type, with a number in the
- * field memberID. Release 0.3.0 hides rows of that type, keeps them in snapshots, and applies the
- * request with the same outcome but no effect. So members may differ in the mark, which no hash
+ * field memberID. Members that were restored separately may differ in the mark, which no hash
  * covers, until stored/upkeep/offsite_mark.h repeats it.
  *
  * An odd mark is "on". Of two marks the higher is the later, so a repetition undoes no decision.

@@ -77,7 +77,6 @@ static const char *const names[OUT_COUNT] = {
     [OUT_READ_TOO_SLOW] = "READ_TOO_SLOW",
     [OUT_MEMBERS_MANAGED] = "MEMBERS_MANAGED",
     [OUT_VERIFY_ONLY] = "VERIFY_ONLY",
-    [OUT_REMOVAL_MIXED] = "REMOVAL_MIXED",
 };
 
 const char *outcome_name(int outcome)

@@ -91,7 +91,6 @@ enum outcome {
     OUT_READ_TOO_SLOW = 71,   /* a read in parts held old data for too long; it may be retried */
     OUT_MEMBERS_MANAGED = 72, /* only an administrator changes the members of a managed cluster */
     OUT_VERIFY_ONLY = 73,     /* a login at a member that has no private key for JWTs */
-    OUT_REMOVAL_MIXED = 74,   /* see PROTO_REMOVAL_MIXED_FILE */
     OUT_COUNT
 };
 

@@ -12,15 +12,12 @@
 /* Exists in the trust directory while another member's trustd runs release 0.3.0. A removal through the
  * API would then leave the host's key valid for a while (trustd/membership.c), so gatewayd refuses it. */
 #define PROTO_REMOVAL_MIXED_FILE "mixed-releases"
-/* The query by which trustd and `conclave` say that they take care of the host's key themselves. */
-#define PROTO_REMOVAL_HANDLES_KEY "handles-key"
 
-/* Their MemberRemove at the admin socket. */
+/* The MemberRemove of trustd and `conclave` at the admin socket. */
 static inline const char *proto_removal_path(bool ignores_absent)
 {
-    return ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_HANDLES_KEY
-                            "&" PROTO_REMOVAL_IGNORES_ABSENT
-                          : "/v3/cluster/member/remove?" PROTO_REMOVAL_HANDLES_KEY;
+    return ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
+                          : "/v3/cluster/member/remove";
 }
 
 /* The error of conclave-restore for the data of a removed etcd. The supervisor's advice depends on it. */

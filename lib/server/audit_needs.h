@@ -6,7 +6,7 @@
 
 #define SERVER_AUDIT_FAILURE "the audit log cannot be written, or is too slow"
 #define SERVER_AUDIT_REFUSAL "etcdserver: too many requests: " SERVER_AUDIT_FAILURE
-/* With its ID in this field, a proxy says that it tries other members after that error. */
+/* A 0.4.0 member gives that error only to a proxy that puts its ID in this field. */
 #define SERVER_RETRIES_FIELD "x-conclave-retries"
 
 struct server;

@@ -25,11 +25,11 @@ static const char *absence_at(const struct server *s, unsigned int port)
     return NULL;
 }
 
-/* A proxy of an earlier release would forward the console's API without its own rules. */
+/* A proxy serves its own console. Forwarding the console's API would bypass that proxy's rules. */
 static const char *absence_for(const struct server_request *r)
 {
     if (server_request_is_from_proxy(r))
-        return "This proxy has no console: upgrade it, or open the console at a member.\n";
+        return "The console is not served through this proxy. Open it at a member.\n";
     return absence_at(r->server, http_req_tag(r->http));
 }
 

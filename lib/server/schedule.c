@@ -271,28 +271,6 @@ void server_request_step_aside(struct server_request *r)
 
 /* ---- starting ---- */
 
-/* Proxies up to 0.3.0 pass on the field of an outer one, so it must name the last. */
-static bool proxy_retries_refusal(const struct server_request *r)
-{
-    struct bytes ids = http_req_header(r->http, SERVER_PROXY_FIELD);
-    struct bytes id = http_req_header(r->http, SERVER_RETRIES_FIELD);
-
-    return id.len != 0 && id.len <= ids.len &&
-           bytes_eq(id, bytes_of(ids.data + ids.len - id.len, id.len));
-}
-
-/* Any proxy can take a reset request to a member whose audit log works, but a reset names no cause. */
-static void refuse_unrecordable(struct server_request *r)
-{
-    if (!server_request_is_from_proxy(r) || proxy_retries_refusal(r)) {
-        r->server->schedule->ops->refuse_unrecordable(r);
-        return;
-    }
-    limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
-    server_request_step_aside(r);
-    r->server->schedule->ops->send_elsewhere(r);
-}
-
 static void run(struct server_request *r)
 {
     struct server *server = r->server;
@@ -305,7 +283,7 @@ static void run(struct server_request *r)
     /* The backend handles the other calls (server_audit_blocks). */
     if (UNLIKELY(audit_refuses_request(r)) &&
         (r->protocol != SERVER_GRPC || server_request_is_from_proxy(r))) {
-        refuse_unrecordable(r);
+        server->schedule->ops->refuse_unrecordable(r);
         return;
     }
     r->has_started = true;

@@ -83,7 +83,7 @@ static int check(const struct settings *s, struct settings_error *e)
     return r;
 }
 
-/* The local proxy may not read the key of a member's host. An earlier release writes no such file. */
+/* The local proxy may not read the key of a member's host. An old trust directory lacks its file. */
 static void set_proxy_files(struct settings *s, const char *dir)
 {
     CLEANUP(freep) char *path = xasprintf("%s/proxy.pem", dir);

@@ -3,9 +3,9 @@
  * table is in no checkpoint, snapshot or hash: a member that lacks part of it gets that from the
  * others, together with the times of use (token_page.h).
  *
- * A token is letters, a dot, the index of its entry and, unless a member is known to run 0.2.0 or
- * earlier, a `c` that makes etcd refuse it at once. The table, like the log, has the SHA-256 of the
- * letters only: who reads either cannot log in with it.
+ * A token is letters, a dot, the index of its entry, and a `c` that makes etcd refuse it at once.
+ * The table, like the log, has the SHA-256 of the letters only: who reads either cannot log in with
+ * it.
  *
  * Times are of this process's clock, and 0 means never or unknown.
  */

@@ -87,7 +87,7 @@ struct kv_engine_ops {
 /* Embedded as the first member of an engine's own struct. */
 struct kv_engine {
     const struct kv_engine_ops *ops;
-    /* An earlier release or another program may have written last. It stays so for later opens until
+    /* Release 0.1.0 or another program may have written last. It stays so for later opens until
      * a batch has become durable. */
     bool is_foreign;
     bool is_large;     /* Its files exceed ENGINE_LARGE_BYTES. */

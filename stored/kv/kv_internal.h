@@ -5,7 +5,7 @@
  *   zero BE64, name          what only this member cares about: "extent", revision BE64, index
  *                            BE64 and "garbage" (kv_extent.h); "tables", index BE64, part BE32
  *                            (kv_tables.c); "trimmed" (kv_checkpoint.c); "journal" (lease_journal.h);
- *                            "compacted", which only earlier releases use
+ *                            "compacted", which only old data has, and nothing reads
  *   main BE64 sub BE32       a version: mvccpb.KeyValue bytes as etcd encodes them; a deletion is
  *                            a zero byte (no message begins with one) and a KeyValue with the key
  *   revision BE64 ~0 BE32    a batch record, see struct kv_batch_record. It sorts right behind the

@@ -11,8 +11,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 
-/* 2 has a second byte of flags; it is written only where that says something, so that releases which
- * know version 1 alone read everything else. */
+/* 2 has a second byte of flags; it is written only where that says something. */
 enum { BATCH_RECORD_VERSION = 1, BATCH_RECORD_VERSION_V2 = 2 };
 enum {
     FLAG_BASE = 1,

@@ -55,7 +55,7 @@ enum {
 enum op {
     OP_KEEP_ALIVE = 1,
     OP_TTL = 2,
-    /* Only in messages: a keep-alive that begins a further part. Releases up to 0.2.0 refuse it. */
+    /* Only in messages: a keep-alive that begins a further part. */
     OP_NEXT_PART = 3,
 };
 
@@ -93,8 +93,7 @@ struct lease_call {
     uint64_t auth_index;        /* A keep-alive's caller is certain once this is applied. */
     uint64_t answered_ms;
     bool with_keys, with_origin, has_simple_token;
-    bool names_callers; /* A member of release 0.3.0 does not, and has checked them by itself. */
-    struct buf stamps;  /* A call of a gatewayd has one. */
+    struct buf stamps;             /* A call of a gatewayd has one. */
     struct revocation *revocation; /* NULL for other calls */
     size_t count;
     struct item items[];
@@ -107,7 +106,6 @@ struct forward {
     uint64_t id, due_ms;       /* of the next attempt */
     struct buf items, callers; /* as in lease_forward.h */
     size_t count;              /* items, also those of calls that have timed out */
-    bool has_parts;
     struct list calls;
 };
 
@@ -282,7 +280,7 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     bool is_renewed;
 
     item->ttl = item->granted = l != NULL ? l->ttl : 0;
-    if (item->op == OP_KEEP_ALIVE && call->names_callers) {
+    if (item->op == OP_KEEP_ALIVE) {
         uint64_t logout_index;
         int outcome = kv_auth_check_renewal(kv_of(leases), item->stamp, item->id, &logout_index);
 
@@ -379,7 +377,6 @@ static void forward_recall(struct stored_leases *leases, struct forward *f)
 /* Keep-alives travel apart from remaining TTLs, which may have to wait for the leader's disk. */
 static void pack_calls(struct stored_leases *leases, struct list *calls, enum op op)
 {
-    bool with_parts = op == OP_KEEP_ALIVE && leases->role.all_upgraded;
     struct forward *f = NULL;
 
     LIST_FOREACH_SAFE(it, tmp, calls) {
@@ -395,9 +392,9 @@ static void pack_calls(struct stored_leases *leases, struct list *calls, enum op
             list_push_back(&leases->forwards, &f->node);
         }
         for (size_t i = 0; i < call->count; i++) {
-            bool begins_part = with_parts && (i == 0 ? f->count > 0 : call->items[i].begins_part);
+            bool begins_part =
+                op == OP_KEEP_ALIVE && (i == 0 ? f->count > 0 : call->items[i].begins_part);
 
-            f->has_parts |= begins_part;
             wire_put_u8(&f->items, begins_part ? OP_NEXT_PART : call->items[i].op);
             wire_put_i64(&f->items, call->items[i].id);
         }
@@ -412,9 +409,9 @@ static void pack_calls(struct stored_leases *leases, struct list *calls, enum op
     }
 }
 
-static void send_forward(struct stored_leases *leases, const struct forward *f, bool with_callers)
+static void send_forward(struct stored_leases *leases, const struct forward *f)
 {
-    if (!with_callers) {
+    if (f->callers.len == 0) {
         lease_host_forward(leases, f->id, buf_bytes(&f->items));
         return;
     }
@@ -434,14 +431,6 @@ void lease_calls_forward(struct stored_leases *leases)
         if (call->gw == NULL)
             finish(leases, call, OUT_NOT_LEADER);
     }
-    if (!leases->role.all_upgraded) { /* A member may have been downgraded. */
-        LIST_FOREACH_SAFE(it, tmp, &leases->forwards) {
-            struct forward *f = LIST_ENTRY(it, struct forward, node);
-
-            if (f->has_parts)
-                forward_recall(leases, f);
-        }
-    }
     pack_calls(leases, &leases->fresh, OP_KEEP_ALIVE);
     pack_calls(leases, &leases->fresh, OP_TTL);
     /* New messages are at the end, and the others need a look only once per tick. */
@@ -453,7 +442,7 @@ void lease_calls_forward(struct stored_leases *leases)
         if (f->due_ms > leases->now_ms)
             continue;
         f->due_ms = leases->now_ms + FORWARD_AGAIN_MS;
-        send_forward(leases, f, f->callers.len > 0);
+        send_forward(leases, f);
     }
     leases->review = false;
 }
@@ -467,7 +456,7 @@ static uint64_t auth_index_of(const struct lease_call *call)
         return item->granted == OUT_AUTH_OLD_REVISION ? call->wait_index : 0;
     if (!call->has_simple_token)
         return 0;
-    /* A leader of release 0.3.0 does not name the last logout. */
+    /* The leader has named no logout if it has deferred a refusal. */
     return item->granted < 0 ? ~(uint64_t)item->granted : call->wait_index;
 }
 
@@ -519,10 +508,7 @@ int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, stru
             continue;
         if (m.outcome == OUT_OK)
             return take_results(leases, f, m.body);
-        if (m.outcome == OUT_UNIMPLEMENTED && f->callers.len > 0)
-            send_forward(leases, f, false); /* The leader is of an earlier release. */
-        else
-            f->due_ms = MIN(f->due_ms, lease_host_now_ms(leases) + LEASE_HOLD_MS);
+        f->due_ms = MIN(f->due_ms, lease_host_now_ms(leases) + LEASE_HOLD_MS);
         return 0;
     }
     return 0; /* Another attempt had a response, or the calls have timed out. */
@@ -585,7 +571,6 @@ static bool take_callers(struct lease_call *call, struct bytes callers)
     struct wire_reader r;
     size_t pos = 0;
 
-    call->names_callers = true;
     buf_append_bytes(&call->stamps, callers);
     r = wire_reader(buf_bytes(&call->stamps));
     while (r.pos < r.end) {
@@ -627,7 +612,7 @@ int stored_leases_forwarded(struct stored_leases *leases, uint64_t id, struct by
         call->items[i].begins_part = op == OP_NEXT_PART && i > 0;
         call->items[i].op = call->items[i].begins_part ? OP_KEEP_ALIVE : op;
         call->items[i].id = wire_get_i64(&r);
-        if (call->items[i].op != OP_KEEP_ALIVE && call->items[i].op != OP_TTL) {
+        if (call->items[i].op != (callers.len > 0 ? OP_KEEP_ALIVE : OP_TTL)) {
             call_free(leases, call);
             return -EBADMSG;
         }
@@ -659,7 +644,6 @@ static struct lease_call *call_from_gateway(struct stored_leases *leases, struct
     call->gw = gw;
     call->gateway_generation = gw->generation;
     call->read_id = id;
-    call->names_callers = true;
     buf_append_bytes(&call->stamps, stamp);
     return call;
 }

@@ -49,7 +49,6 @@ void lease_host_get_role(const struct stored_leases *leases, struct lease_role *
     /* No lease may run out while a migrated cluster compares its contents and takes no keep-alive. */
     ret->leads = role->state == PROTO_RAFT_LEADER && role->member_state != MEMBER_JOINING;
     ret->has_leader = role->leader_id != 0;
-    ret->all_upgraded = role->all_upgraded;
     ret->enables_auth = role->enables_auth;
 }
 

@@ -19,7 +19,6 @@ struct stored_leases;
 struct lease_role {
     uint64_t term; /* 0: there is no ROLE */
     bool leads, has_leader;
-    bool all_upgraded; /* Every possible successor adds LEADER_LEASE_MS. */
     bool sole_voter;   /* Reads need no read index. */
     bool enables_auth; /* An entry that is not applied yet may have done so. */
     uint64_t election_ms;

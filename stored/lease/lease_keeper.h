@@ -33,7 +33,7 @@
 enum {
     LEASE_TICK_MS = 50,
     /* A primary may acknowledge a keep-alive that arrives this long after it requested its last
-     * read index, and a successor adds as much. All releases must agree on it: it may never shrink. */
+     * read index, and a successor adds as much. The successor may run the next release, so it may never shrink. */
     LEADER_LEASE_MS = 500,
     /* A deadline is recorded this long after the grant, unless a keep-alive is due soon. */
     LEASE_SETTLE_MS = 250,

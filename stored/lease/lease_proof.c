@@ -109,8 +109,7 @@ uint64_t lease_proof_next_round(const struct stored_leases *leases)
 static bool round_covers(const struct stored_leases *leases, const struct lease_round *r,
                          uint64_t round, uint64_t arrived_ms)
 {
-    return r->number >= round || (r->number != 0 && leases->role.all_upgraded &&
-                                  arrived_ms < r->asked_ms + LEADER_LEASE_MS);
+    return r->number >= round || (r->number != 0 && arrived_ms < r->asked_ms + LEADER_LEASE_MS);
 }
 
 bool lease_proof_covers(struct stored_leases *leases, uint64_t round, uint64_t arrived_ms,
@@ -121,8 +120,7 @@ bool lease_proof_covers(struct stored_leases *leases, uint64_t round, uint64_t a
     bool covers = round_covers(leases, &p->confirmed, round, arrived_ms) &&
                   leases->now_ms < p->confirmed.asked_ms + (uint64_t)l->ttl * 1000;
     /* While keep-alives flow, the next read index is there before this one runs out. */
-    bool is_aging =
-        leases->role.all_upgraded && arrived_ms >= p->confirmed.asked_ms + LEADER_LEASE_MS / 2;
+    bool is_aging = arrived_ms >= p->confirmed.asked_ms + LEADER_LEASE_MS / 2;
 
     if (p->id == 0 && (!covers || is_aging))
         p->wanted = true;

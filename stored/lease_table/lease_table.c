@@ -15,9 +15,9 @@
 
 enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER = 5 };
 /*
- * A tag follows the grant or the end of a client's lease, with what the journal needs. Earlier
- * releases refuse an unknown op, so it is written as three OP_CLOCKs, which have no effect there: the
- * kind and the index, the revision, and the true clock. No clock reaches the bits of the kind.
+ * A tag follows the grant or the end of a client's lease, with what the journal needs. It is stored
+ * as three OP_CLOCKs: the kind and the index, the revision, and the true clock. No clock reaches
+ * the bits of the kind.
  */
 enum { TAG_KIND_SHIFT = 60 };
 enum { SPAN_KEYS_MIN = 64 };
@@ -487,7 +487,7 @@ int lease_table_load_leases(struct lease_table *t, struct bytes part)
     return wire_reader_done(&r);
 }
 
-/* Looks ahead for the tag, which the ops of an earlier release lack. */
+/* Looks ahead for the tag, which ops that were stored before 0.4.0 lack. */
 static void replay_change(struct lease_table *t, struct wire_reader ahead, const struct lease *l)
 {
     uint64_t first = wire_get_u8(&ahead) == OP_CLOCK ? wire_get_u64(&ahead) : 0;

@@ -116,7 +116,7 @@ static inline struct lease *lease_table_find_as_of(const struct lease_table *t, 
     struct lease *l = lease_table_find(t, id);
 
     if (t->granted >= LEASE_MIGRATED_GRANTED && granted < LEASE_MIGRATED_GRANTED)
-        return l; /* The leader was migrated by release 6b6ebc0, and its count means nothing here. */
+        return l; /* The leader was migrated by release 0.1.0, and its count means nothing here. */
     return l != NULL && (l->number <= granted || SIM_BUG(LEASE_REGRANTED)) ? l : NULL;
 }
 static inline size_t lease_table_count(const struct lease_table *t)

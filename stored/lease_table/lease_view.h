@@ -40,7 +40,7 @@ void lease_view_fini(struct lease_view *v); /* also when it is all zero, and twi
  * looks at no more than max. */
 size_t lease_view_read(struct lease_view *v, struct lease_record *ret, size_t max);
 
-/* On disk, an alias follows a zero and the client's ID. Releases without aliases refuse the zero. */
+/* On disk, an alias follows a zero and the client's ID. */
 void lease_put_ids(struct buf *b, int64_t id, int64_t client_id);
 /* For lease_table_load_head, before anything was read, and lease_table_load_leases. */
 void lease_view_encode_head(const struct lease_view *v, struct buf *b);

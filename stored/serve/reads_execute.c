@@ -153,7 +153,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     case PROTO_READ_ALARMS:
         kv_alarm_list(kv_of(reads), body, &header, out);
         if (kv_freeze_is_asked(body))
-            kv_freeze_put_rows(kv_of(reads), stored_raftd_role(reads->args.raftd), out);
+            kv_freeze_put_rows(kv_of(reads), out);
         return 0;
     case PROTO_READ_HASH_KV:
         r = decode_hash_kv(body, &revision);

@@ -172,7 +172,7 @@ static int adopt_identity(struct stored_state *state, uint64_t cluster_id, uint6
         return 0;
     r = identity_save(state);
     if (r == 0 || !is_first)
-        return 0; /* A full disk only delays the checksum for the file of an older release. */
+        return 0; /* A full disk only delays the checksum for a file that has none. */
     text = xasprintf("cannot write the identity to %s: %s", state->dir.path, strerror(-r));
     stored_turn_fatal(state->args.turn, text);
     return r;

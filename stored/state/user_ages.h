@@ -2,7 +2,7 @@
  * Keeps each user's added_revision across restarts of stored and snapshots. gatewayd resumes its
  * watches after both, and those of a deleted user must not pass to a new user of the same name.
  *
- * The auth table has no room for it, because all releases must read that. It is a file in the run
+ * The auth table has no room for it, because its stored format is fixed. It is a file in the run
  * directory instead, which lasts as long as any gatewayd. A user that the file does not vouch for
  * counts as just added, so a lost or outdated file can only end more watches. Both functions block.
  */

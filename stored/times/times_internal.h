@@ -39,7 +39,6 @@ struct times_follower {
     int64_t lead_ms;     /* the leader's uptime minus this member's */
     int64_t reported_ms; /* the offset that the leader has */
     bool page_differs;   /* from the leader's, so its digest is not enough */
-    bool is_alone;       /* The leader is of a release without times. */
 };
 
 struct stored_times {

@@ -166,7 +166,7 @@ int64_t times_query_work(struct stored_times *t)
     if (list_empty(&t->queries) || t->leader_id == 0)
         return due_ms;
     /* One in a turn, because it may take 20,000 searches. */
-    if (t->leads || t->follower.is_alone) {
+    if (t->leads) {
         answer_here(t, LIST_ENTRY(t->queries.next, struct query, node));
         if (!list_empty(&t->queries))
             stored_turn_request(t->args.turn);

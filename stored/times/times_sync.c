@@ -258,7 +258,7 @@ int64_t times_sync_work(struct stored_times *t)
 {
     struct times_follower *f = &t->follower;
 
-    if (t->leads || t->leader_id == 0 || f->is_alone)
+    if (t->leads || t->leader_id == 0)
         return TIMES_NEVER;
     if (f->asked_id != 0 && t->now.uptime_ms >= f->due_ms)
         *f = (struct times_follower){0}; /* The lost response may have reported a change. */
@@ -295,8 +295,7 @@ int times_sync_take(struct stored_times *t, const struct proto_forward_result *m
     int64_t pause_ms = INTERVAL_MS;
 
     if (m->outcome != OUT_OK) {
-        *f = (struct times_follower){.is_alone = m->outcome == OUT_UNIMPLEMENTED,
-                                     .due_ms = t->now.uptime_ms + 4 * TIMES_RETRY_MS};
+        *f = (struct times_follower){.due_ms = t->now.uptime_ms + 4 * TIMES_RETRY_MS};
         return 0;
     }
     if (epoch == 0 || to < 0 || to > f->asked_to ||

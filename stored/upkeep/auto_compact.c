@@ -30,7 +30,6 @@ struct stored_auto_compact {
     struct compactor compactor;
     uint64_t interval_ms;
     struct loop_timer *timer; /* NULL: switched off */
-    uint64_t shared_term;     /* in which a compaction at revision 0 was last repeated */
 };
 
 /* A member that restarts more often than it ticks has to compact too. */
@@ -71,25 +70,6 @@ static void on_tick(void *user)
     pb_put_i64(&body, PB_COMPACTION_REQUEST__REVISION, revision);
     stored_raftd_propose_own(ac->args.raftd, stored_raftd_role(ac->args.raftd)->term,
                              PROTO_KIND_COMPACT, buf_bytes(&body));
-}
-
-/* A member that 0.3.0 has migrated lacks a compaction at revision 0 that was in etcd's database, and
- * would apply a txn differently that reads at revision -1. All other members refuse this entry.
- * So the chain hashes differ at once, and the minority is repaired before a client's write depends on it. */
-void stored_auto_compact_on_role(struct stored_auto_compact *ac)
-{
-    struct kv *kv = stored_state_kv(ac->args.state);
-    struct stored_raftd *raftd = ac->args.raftd;
-    struct kv_state state;
-
-    if (kv == NULL || !stored_raftd_is_up(raftd) || !stored_raftd_has_leader(raftd) ||
-        !stored_raftd_role(raftd)->reaches_0_3 || stored_raftd_role(raftd)->term == ac->shared_term)
-        return;
-    kv_get_state(kv, &state);
-    if (state.compact_revision != 0)
-        return;
-    ac->shared_term = stored_raftd_role(raftd)->term;
-    stored_raftd_propose_own(raftd, 0, PROTO_KIND_COMPACT, BYTES_EMPTY);
 }
 
 int stored_auto_compact_start(struct stored_auto_compact *ac)

@@ -25,7 +25,5 @@ void stored_auto_compact_free(struct stored_auto_compact *ac);
 
 /* Returns 0, or a logged -EINVAL for bad settings. */
 int stored_auto_compact_start(struct stored_auto_compact *ac);
-/* Call this after a ROLE. */
-void stored_auto_compact_on_role(struct stored_auto_compact *ac);
 
 #endif

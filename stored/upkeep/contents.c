@@ -2,8 +2,8 @@
  * Reads the tree of API 2 and the index in time slices, and then has a long job read every version
  * from the engine.
  *
- * Earlier releases hash the tree only once the cluster has begun to write by API 2, which happens at
- * the same entry everywhere. Until then it goes into the bits of the metadata, which they lack.
+ * The hash must equal that of a 0.4.0 member. So the tree is in its low half only once the cluster
+ * has begun to write by API 2, and until then in the bits of the metadata.
  */
 #include "stored/upkeep/contents.h"
 
@@ -86,7 +86,7 @@ static bool read_tree(struct stored_contents *contents, uint64_t deadline)
     return false;
 }
 
-/* All releases must sum the same bytes, and 0.3.0 writes a compaction at revision 0 as -1. */
+/* A 0.4.0 member sums these bytes, with -1 for a compaction at revision 0. */
 static uint32_t add_response(uint32_t crc, struct bytes response)
 {
     int64_t compacted = (int64_t)pb_find_u64(response, PB_HASH_KV_RESPONSE__COMPACT_REVISION);
@@ -135,8 +135,8 @@ void stored_contents_work(struct stored_contents *contents)
         stored_turn_fatal(contents->args.turn, "the engine cannot be read");
         return;
     }
-    /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. The bits
-     * above it are 0 only in earlier releases (raftd/keyspace/hashes.c). */
+    /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. Bit 33
+     * tells a 0.4.0 member that the hash covers the metadata. */
     tell(contents, contents->index,
          contents->metadata_hash << 34 | 3ULL << 32 |
              add_response(contents->tree_crc, buf_bytes(&response)));

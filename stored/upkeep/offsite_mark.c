@@ -18,8 +18,8 @@ enum { PROPOSE_AGAIN_MS = 1000 }; /* The entry may have been lost. */
 
 struct stored_offsite_mark {
     struct stored_offsite_mark_args args;
-    struct proto_raft_status occasion; /* the role that called for the last repetition */
-    struct loop_timer *timer;          /* runs until that is applied */
+    uint64_t term, commit_index; /* of the role that called for the last repetition */
+    struct loop_timer *timer;    /* runs until that is applied */
 };
 
 /* Returns false while it is too early: a service that starts with its member names no cluster yet. */
@@ -45,8 +45,7 @@ static void on_timer(void *user)
 
     if (kv == NULL || !stored_raftd_has_leader(m->args.raftd) || !choose_mark(m, kv, &mark))
         return;
-    if (mark == OFFSITE_MARK_NONE || m->occasion.knows_of_earlier_release ||
-        kv_offsite_stated_index(kv) > m->occasion.commit_index) {
+    if (mark == OFFSITE_MARK_NONE || kv_offsite_stated_index(kv) > m->commit_index) {
         loop_timer_stop(m->timer);
         return;
     }
@@ -60,10 +59,10 @@ void stored_offsite_mark_on_role(struct stored_offsite_mark *m)
 {
     const struct proto_raft_status *role = stored_raftd_role(m->args.raftd);
 
-    if (role->term == m->occasion.term && role->reaches_0_3 == m->occasion.reaches_0_3 &&
-        role->knows_of_earlier_release == m->occasion.knows_of_earlier_release)
+    if (role->term == m->term)
         return;
-    m->occasion = *role;
+    m->term = role->term;
+    m->commit_index = role->commit_index;
     loop_timer_start(m->timer, PROPOSE_AGAIN_MS, PROPOSE_AGAIN_MS);
 }
 

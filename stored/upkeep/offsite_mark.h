@@ -1,7 +1,7 @@
 /*
- * Repeats the off-host mark (lib/proto/offsite_mark.h) for members that were restored without it, or
- * ran 0.3.0 when it was set. That happens after a start, after an election, and when the last member
- * of 0.3.0 disconnects. A cluster without a mark gets one then if this host reports its backups.
+ * Repeats the off-host mark (lib/proto/offsite_mark.h) for members that were restored without it.
+ * That happens after a start and after an election. A cluster without a mark gets one then if this
+ * host reports its backups.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_OFFSITE_MARK_H
 #define CONCLAVE_STORED_UPKEEP_OFFSITE_MARK_H

@@ -1,4 +1,4 @@
-/* Keeps one txn in flight, for a lease that is urgent or else for the oldest grant that waits. */
+/* Keeps one txn in flight, for a lease that has been granted or else for the oldest grant that waits. */
 #include "stored/upkeep/orphans.h"
 
 #include <errno.h>
@@ -72,29 +72,20 @@ static bool propose(struct stored_orphans *orphans, struct kv *kv, int64_t lease
     return true;
 }
 
-/* An ID that has been granted, or that a member may grant without asking; or 0. */
-static int64_t find_urgent(const struct stored_orphans *orphans, struct kv *kv)
-{
-    int64_t granted = kv_orphans_granted(kv);
-
-    return granted == 0 && stored_raftd_role(orphans->args.raftd)->reaches_0_3 ? kv_orphans_any(kv)
-                                                                               : granted;
-}
-
 void stored_orphans_work(struct stored_orphans *orphans)
 {
     struct kv *kv = stored_state_kv(orphans->args.state);
-    int64_t urgent;
+    int64_t granted;
     bool is_busy;
     int refusal;
 
     if (kv == NULL)
         return;
-    urgent = find_urgent(orphans, kv);
-    if (urgent == 0 && list_empty(&orphans->waiting))
+    granted = kv_orphans_granted(kv);
+    if (granted == 0 && list_empty(&orphans->waiting))
         return;
     refusal = kv_orphans_check_writable(kv);
-    is_busy = urgent != 0 && refusal == OUT_OK && propose(orphans, kv, urgent);
+    is_busy = granted != 0 && refusal == OUT_OK && propose(orphans, kv, granted);
     LIST_FOREACH_SAFE(it, tmp, &orphans->waiting) {
         struct waiting_grant *w = LIST_ENTRY(it, struct waiting_grant, node);
 

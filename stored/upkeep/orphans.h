@@ -4,8 +4,7 @@
  * While the store may have orphans (proto_space), gatewayd asks before it proposes the grant of an
  * ID that a client has chosen. That request waits until the ID has no orphans here. They only become
  * fewer, so it has none when the grant is applied. A grant from etcd's log has not asked, and its
- * orphans are cleared as soon as it has been applied. A member of 0.3.0 does not ask either, so all
- * orphans are cleared as soon as one is connected.
+ * orphans are cleared as soon as it has been applied.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_ORPHANS_H
 #define CONCLAVE_STORED_UPKEEP_ORPHANS_H
@@ -35,7 +34,7 @@ void stored_orphans_free(struct stored_orphans *orphans);
 /* Serves ADMIT_GRANT. Returns an outcome, or -EINPROGRESS if the grant has to wait. */
 int stored_orphans_admit(struct stored_orphans *orphans, struct stored_gateway *gw, uint64_t id,
                          struct bytes body);
-/* Call this after entries were applied, and after a ROLE. */
+/* Call this after entries were applied. */
 void stored_orphans_work(struct stored_orphans *orphans);
 
 #endif

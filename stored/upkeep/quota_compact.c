@@ -1,7 +1,7 @@
 /*
- * Every member with the setting acts on its own usage, because the leader may lack the setting or
- * be of an earlier release. It proposes ordinary COMPACT and ALARM entries, which are harmless when
- * they arrive twice. The revision comes from the index, so a restart or an election loses nothing.
+ * Every member with the setting acts on its own usage, because the leader may lack the setting. It
+ * proposes ordinary COMPACT and ALARM entries, which are harmless when they arrive twice. The
+ * revision comes from the index, so a restart or an election loses nothing.
  */
 #include "stored/upkeep/quota_compact.h"
 

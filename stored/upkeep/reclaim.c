@@ -3,7 +3,7 @@
  * LevelDB would not do that by itself: with ascending keys its merges follow the newest tables and
  * never return to the oldest.
  *
- * A merge that a stop interrupted, or that an earlier release never made, leaves tables that are
+ * A merge that a stop interrupted, or that release 0.1.0 never made, leaves tables that are
  * larger than their records, and an iterator keeps merged tables on disk. Both are looked for whenever the files are much larger than expected.
  *
  * During a merge the next extents are scanned, but nothing is erased. Each table with new deletes would overlap its range, so LevelDB

@@ -12,10 +12,10 @@
 #include "lib/wire/wire.h"
 #include "stored/v2/v2_page.h"
 
-/* Releases up to 0.3.0 read all but the first as PHASE_BEGUN. */
+/* All but the first mean that the store has begun. */
 enum { PHASE_NEW, PHASE_BEGUN, PHASE_MIGRATED, PHASE_MIGRATED_JSON_OFF };
-/* So in PHASE_NEW, json_off is written as a first event: a filler with this value. Those releases
- * drop it with all other events when the store begins, and members compare no events before that. */
+/* So in PHASE_NEW, json_off is written as a first event: a filler with this value. It is dropped
+ * with all other events when the store begins, and members compare no events before that. */
 #define JSON_OFF_MARK BYTES_LIT("json-off")
 enum { NODE_DIR = 1, NODE_TIMED = 2, NODE_FLAGS = 3 };
 enum { EVENT_REFRESH = 1, EVENT_PREV = 2, EVENT_FLAGS = 3 };
@@ -314,7 +314,7 @@ static int load_node(struct v2_loader *l, struct wire_reader *r)
     return 0;
 }
 
-/* Releases up to 0.3.0 record no migration, but the history shows one for as long as it has a filler.
+/* Data of 0.3.0 and before records no migration, but the history shows one for as long as it has a filler.
  * That counts if a node of etcd is left, or if no client has written since. */
 static void infer_migration(struct v2_loader *l, const struct v2_event *e)
 {

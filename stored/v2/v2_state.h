@@ -25,7 +25,7 @@ struct v2_state {
 };
 void v2_state_begin(struct v2_state *w, struct v2_store *s);
 void v2_state_fini(struct v2_state *w); /* also when it is all zero, and twice */
-/* Nobody ever wrote by API 2: there is nothing to say, and releases without it can read the rest. */
+/* Nobody ever wrote by API 2: there is nothing to say. */
 bool v2_state_is_blank(const struct v2_state *w);
 /* Nor is there a write, or a user: all it may say is that the cluster may write. */
 bool v2_state_is_unused(const struct v2_state *w);

@@ -84,7 +84,7 @@ void v2_store_close_to_guests(struct v2_store *s);
 /* Whether a key was ever written or v2 authentication is enabled. The history remembers keys that have
  * been deleted or have expired. */
 bool v2_store_is_in_use(const struct v2_store *s);
-/* Whether the store came from etcd's data directory. Earlier releases do not record that, so members
+/* Whether the store came from etcd's data directory. Data of 0.3.0 does not record that, so members
  * can differ in it, and no entry's result may depend on it. */
 bool v2_store_is_migrated(const struct v2_store *s);
 #define V2_FILLER_PATH BYTES_LIT("/_")

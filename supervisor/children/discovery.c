@@ -90,7 +90,7 @@ int discovery_ask_permit(struct settings *s, const char *libexec_dir)
     return *settings_text(s, "bootstrap-configmap") != '\0' ? run_program(s, libexec_dir) : 0;
 }
 
-/* A directory of an older release has no record, and its list is kept. */
+/* An old directory has no record, and its list is kept. */
 static bool differs_from_record(const char *path, const char *text)
 {
     CLEANUP(freep) char *record = NULL;

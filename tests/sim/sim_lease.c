@@ -335,7 +335,6 @@ static void deliver_role(struct sim *s, struct sim_node *n)
     role->term = term;
     role->leads = leads;
     role->has_leader = has_leader;
-    role->all_upgraded = s->lease.all_upgraded;
     stored_leases_role(n->leases.service);
     n->leases.due = true;
 }

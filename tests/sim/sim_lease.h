@@ -68,7 +68,6 @@ struct lease_history {
 /* Of a whole run. */
 struct sim_leases {
     struct sim_tenant tenants[SIM_TENANTS];
-    bool all_upgraded;
     uint64_t last_id; /* of processes, timers and read indexes */
     struct lease_history *history;
     size_t history_count;

@@ -202,7 +202,6 @@ void tenant_swap(struct sim *s, size_t tenant)
 
 void tenants_start(struct sim *s)
 {
-    s->lease.all_upgraded = sim_chance(s, 800);
     if (s->options.kind == SIM_LEASES) { /* long enough to outlast the bound on lateness */
         s->chaos_end += 40 * SECOND;
         s->end += 40 * SECOND;

@@ -95,21 +95,13 @@ Test(activity_report, is_refused_to_a_member_with_older_permissions)
 Test(activity_report, a_truncated_one_adds_nothing)
 {
     CLEANUP(freep) struct activity_counts *rates = xcalloc(1, sizeof(*rates));
-    size_t earlier_len;
 
     make_report(3);
-    /* Three lists of equal length are the whole report of an earlier release. */
-    earlier_len = report.len - (report.len - 4 - sizeof(rates->total)) / ACTIVITY_LIST_COUNT;
     for (size_t len = 0; len < report.len; len++)
-        if (len != earlier_len)
-            cr_assert_eq(activity_add_report(rates, bytes_of(report.data, len)), -EBADMSG, "%zu",
-                         len);
+        cr_assert_eq(activity_add_report(rates, bytes_of(report.data, len)), -EBADMSG, "%zu", len);
     cr_assert_eq(rates->total[ACTIVITY_REQUESTS], 0);
     for (size_t list = 0; list < ACTIVITY_LIST_COUNT; list++)
         cr_assert_eq(rates->lists[list].count, 0);
-    cr_assert_eq(activity_add_report(rates, bytes_of(report.data, earlier_len)), 2000);
-    cr_assert_eq(rates->lists[ACTIVITY_PREFIXES].count, 3);
-    cr_assert_eq(rates->lists[ACTIVITY_HELD_BACK].count, 0);
 }
 
 /* Arbitrary names and overflowing counts fill the tables, which must then still make room. */

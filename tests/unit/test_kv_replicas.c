@@ -308,7 +308,7 @@ static bool clear_orphans(struct world *w, struct harness *h, int64_t lease)
 static void grant(struct world *w)
 {
     int64_t lease = ANY(&w->prng, leases);
-    bool asks = below(&w->prng, 3) > 0; /* An earlier release does not. */
+    bool asks = below(&w->prng, 3) > 0; /* A grant from etcd's log does not. */
     bool exists = kv_lease_exists(w->replicas[0].kv, lease);
     int outcome;
 

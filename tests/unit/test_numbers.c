@@ -425,7 +425,6 @@ static const char *const outcomes[] = {
     "READ_TOO_SLOW",
     "MEMBERS_MANAGED",
     "VERIFY_ONLY",
-    "REMOVAL_MIXED",
 };
 
 Test(numbers, of_outcomes_stay)

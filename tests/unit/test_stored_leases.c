@@ -168,21 +168,15 @@ Test(stored_leases, a_primary_stops_when_it_applies_a_successors_entry)
     cr_assert(!side_answered(&one, id));
 }
 
-static void follow_among(struct side *d, bool all_upgraded)
+static void follow(struct side *d)
 {
     struct buf *b = ipc_link_begin(d->raftd, PROTO_ROLE, 2);
 
     proto_raft_status_encode(b, &(struct proto_raft_status){.cluster_id = CLUSTER,
                                                             .member_id = MEMBER,
                                                             .leader_id = MEMBER + 1,
-                                                            .term = TERM + 1,
-                                                            .all_upgraded = all_upgraded});
+                                                            .term = TERM + 1});
     ipc_link_end(d->raftd);
-}
-
-static void follow(struct side *d)
-{
-    follow_among(d, false);
 }
 
 static void answer_forward_with(struct side *d, int outcome, const int64_t *ttls, size_t count)
@@ -259,7 +253,7 @@ Test(stored_leases, a_member_does_not_renew_a_lease_that_it_knows_as_revoked)
 
 /* ---- calls of several clients ---- */
 
-enum { MISSING = 78, DEFERRED = -2, ITEM_BYTES = 9, KEEP_ALIVE = 1, NEXT_PART = 3 };
+enum { MISSING = 78, DEFERRED = -2, ITEM_BYTES = 9, NEXT_PART = 3 };
 
 static uint64_t renew_with_missing(struct side *d, enum proto_read_kind kind)
 {
@@ -298,23 +292,17 @@ Test(stored_leases, a_renewal_does_not_wait_for_another_clients)
     cr_expect(!side_answered(&one, own), "one client's call is not split");
 }
 
-Test(stored_leases, a_follower_sends_parts_only_to_upgraded_members)
+Test(stored_leases, a_follower_sends_a_shared_call_in_parts)
 {
     uint64_t id;
 
     become_keeper(&one);
-    follow_among(&one, true);
+    follow(&one);
     id = renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE_SHARED);
     until(one.forward_count >= 1);
     cr_expect_eq(one.forward.data[ITEM_BYTES], NEXT_PART);
     answer_forward_with(&one, OUT_OK, (int64_t[]){LEASE_TTL, DEFERRED}, 2);
     expect_second_deferred(&one, id);
-
-    one.forward_count = 0;
-    renew_with_missing(&one, PROTO_READ_LEASE_KEEP_ALIVE_SHARED);
-    until(one.forward_count >= 1);
-    follow_among(&one, false);
-    until(one.forward.data[ITEM_BYTES] == KEEP_ALIVE);
 }
 
 Test(stored_leases, a_follower_asks_again_for_a_deferred_call)
@@ -325,7 +313,7 @@ Test(stored_leases, a_follower_asks_again_for_a_deferred_call)
     first = renew(&one); /* Both wait for a read index, and then travel together. */
     second = renew(&one);
     until(one.s.leases->call_count == 2);
-    follow_among(&one, true);
+    follow(&one);
     until(one.forward_count >= 1);
     cr_assert_eq(one.forward.len, 2 * ITEM_BYTES);
     cr_expect_eq(one.forward.data[ITEM_BYTES], NEXT_PART);

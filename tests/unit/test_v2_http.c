@@ -486,8 +486,7 @@ Test(v2_http, what_the_cluster_cannot_do)
     } rows[] = {
         {OUT_TIMEOUT, "etcdserver: request timed out"},
         {OUT_NOT_PROPOSED, "etcdserver: request timed out"},
-        {OUT_NOT_CAPABLE,
-         "etcdserver: not capable: some members of the cluster have a release without API 2"},
+        {OUT_NOT_CAPABLE, "etcdserver: not capable"},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {

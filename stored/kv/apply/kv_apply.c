@@ -163,7 +163,7 @@ static int apply_freeze(struct kv *kv, struct apply *a, uint64_t sender,
         kv_freeze_apply(kv, kv->applied_index + 1, sender, m->action == 1, m->alarm);
     if (a->message != NULL) {
         kv_put_header(a->message, a->header, kv->revision);
-        kv_freeze_put_rows(kv, NULL, a->message);
+        kv_freeze_put_rows(kv, a->message);
     }
     return OUT_OK;
 }

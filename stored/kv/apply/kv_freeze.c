@@ -5,7 +5,6 @@
 #include "lib/bbolt/bbolt_writer.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/freeze.h"
-#include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv_internal.h"
@@ -24,7 +23,7 @@ static size_t count_rows(const struct kv *kv, enum freeze_row type)
     return count;
 }
 
-/* An earlier release has stored these requests as alarms, whose numbers name no member. */
+/* Data of 0.2.0 may have these requests as alarms, whose numbers name no member. */
 static size_t count_members_with(const struct kv *kv, enum freeze_row type)
 {
     size_t count = 0;
@@ -192,7 +191,7 @@ void kv_freeze_apply(struct kv *kv, uint64_t index, uint64_t sender, bool is_act
                      struct store_alarm request)
 {
     const struct store_member *member = store_members_find(&kv->members, sender);
-    /* An earlier release has stored any alarm of a client, even several that look like receipts. */
+    /* Data of 0.2.0 may have any alarm of a client, even several that look like receipts. */
     size_t receipts = MAX(count_rows(kv, FREEZE_RECEIPT), (size_t)1);
 
     if (is_final(kv) || member == NULL || member->removed)
@@ -231,13 +230,10 @@ static void put_row(struct buf *message, struct store_alarm row)
     store_alarms_put_list(&(struct store_alarms){.list = &row, .count = 1}, row.type, message);
 }
 
-void kv_freeze_put_rows(const struct kv *kv, const struct proto_raft_status *role,
-                        struct buf *message)
+void kv_freeze_put_rows(const struct kv *kv, struct buf *message)
 {
     enum freeze_obstacle obstacle = find_obstacle(kv);
 
-    if (obstacle == FREEZE_OBSTACLE_NONE && role != NULL && !role->all_upgraded)
-        obstacle = role->reaches_earlier_release ? FREEZE_OBSTACLE_RELEASE : FREEZE_OBSTACLE_UNSEEN;
     put_row(message, (struct store_alarm){0, FREEZE_STATE});
     if (obstacle != FREEZE_OBSTACLE_NONE)
         put_row(message, (struct store_alarm){obstacle, FREEZE_OBSTACLE});

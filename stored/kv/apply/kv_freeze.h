@@ -19,7 +19,6 @@
 #include "stored/kv/apply/store_alarms.h"
 
 struct kv;
-struct proto_raft_status;
 
 /* The index at which the state froze, or 0 if it is open. */
 uint64_t kv_freeze_index(const struct kv *kv);
@@ -36,8 +35,7 @@ void kv_freeze_cancel(struct kv *kv);
 
 /* Whether this AlarmRequest is for the rows. */
 bool kv_freeze_is_asked(struct bytes alarm_request);
-/* Appends them as AlarmResponse.alarms. Without `role`, the members' releases are no obstacle. */
-void kv_freeze_put_rows(const struct kv *kv, const struct proto_raft_status *role,
-                        struct buf *message);
+/* Appends them as AlarmResponse.alarms. */
+void kv_freeze_put_rows(const struct kv *kv, struct buf *message);
 
 #endif

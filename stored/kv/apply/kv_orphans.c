@@ -112,18 +112,6 @@ bool kv_orphans_of(struct kv *kv, int64_t lease, struct buf *txn)
     return count > 0;
 }
 
-int64_t kv_orphans_any(struct kv *kv)
-{
-    uint64_t lease;
-    void *o;
-
-    /* An ID without orphans leaves the map, so the walk begins again. */
-    for (size_t at = 0; hmap_next(&kv->orphans, &at, &lease, &o); at = 0)
-        if (kv_orphans_of(kv, (int64_t)lease, NULL))
-            return (int64_t)lease;
-    return 0;
-}
-
 void kv_orphans_note_grant(struct kv *kv, int64_t lease)
 {
     if (kv_orphans_of(kv, lease, NULL))

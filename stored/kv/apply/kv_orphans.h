@@ -4,9 +4,9 @@
  *
  * A start attaches every key to the lease that it names, and a grant attaches none. While orphans
  * name an existing lease, members therefore differ by whether they have restarted. Neither rule can
- * change, because releases up to 0.3.0 follow both. Instead the orphans of an ID lose their lease
- * field before that ID is granted, by ordinary puts that every release applies alike
- * (stored/upkeep/orphans.h). Such a key then outlives the new lease, as it does in a running etcd.
+ * change, because old log entries must replay with the same result. Instead the orphans of an ID
+ * lose their lease field before that ID is granted, by ordinary puts (stored/upkeep/orphans.h).
+ * Such a key then outlives the new lease, as it does in a running etcd.
  */
 #ifndef CONCLAVE_STORED_KV_ORPHANS_H
 #define CONCLAVE_STORED_KV_ORPHANS_H
@@ -24,8 +24,6 @@ bool kv_orphans_are_ruled_out(const struct kv *kv);
 bool kv_orphans_of(struct kv *kv, int64_t lease, struct buf *txn);
 /* After such a txn has made a revision: tells the lease observer which keys it has put. */
 void kv_lease_observe_detached(struct kv *kv, struct bytes txn);
-/* An ID that has orphans, or 0. */
-int64_t kv_orphans_any(struct kv *kv);
 /* A lease that has been granted although it has orphans, or 0. */
 int64_t kv_orphans_granted(struct kv *kv);
 /* OUT_OK, or the outcome with which such a txn and a grant would both be refused now. */

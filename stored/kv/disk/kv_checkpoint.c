@@ -351,7 +351,7 @@ void kv_checkpoint_put_mark(const struct kv *kv, struct buf *batch)
 
     wire_put_u64(&mark, kv->placed.index);
     wire_put_i64(&mark, kv->placed.revision);
-    wire_put_i64(&mark, 0); /* where earlier releases begin to look for old batch records */
+    wire_put_i64(&mark, 0); /* unused, but part of the stored record */
     kv_batch_put(batch, KV_META_TRIMMED, buf_bytes(&mark));
 }
 

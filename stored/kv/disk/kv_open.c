@@ -372,7 +372,7 @@ static int load_lease_journal(struct kv *kv)
     return r == -ENOENT ? 0 : r;
 }
 
-/* The extents up to the checkpoint just loaded. Those of an earlier release's directory are missing
+/* The extents up to the checkpoint just loaded. Those of a directory of 0.1.0 are missing
  * or out of date; then has_extents stays false. */
 static int load_extents(struct kv *kv, struct chain *c, char **ret_error)
 {

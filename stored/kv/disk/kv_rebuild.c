@@ -1,6 +1,6 @@
 /*
  * At a start, reads the whole log to make its extents. That is needed without a checkpoint, for a
- * received or restored state, and after an earlier release, which knows no extents, has written.
+ * received or restored state, and after release 0.1.0, which knows no extents, has written.
  *
  * The log is verified against whatever else there is: the stored extents, and the checkpoint's index.
  */
@@ -25,7 +25,7 @@ struct rebuild {
     char **ret_error;
 };
 
-/* An earlier release erases compacted versions without updating the digest. */
+/* Release 0.1.0 erases compacted versions without updating the digest. */
 static bool is_explained(const struct rebuild *b, const struct kv_extent *stored)
 {
     const struct kv_extents *x = &b->kv->extents;

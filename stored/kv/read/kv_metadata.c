@@ -1,6 +1,6 @@
 /*
  * Digests of the leases, users, roles and alarms, by which members compare them. The fingerprint is taken
- * often, and must equal that of earlier releases. The hash covers more, and is part of the contents hash.
+ * often, and must equal that of a 0.4.0 member. The hash covers more, and is part of the contents hash.
  */
 #include "stored/kv/kv_internal.h"
 

@@ -8,7 +8,7 @@
  * The SHA-256 only shows that the bytes arrived as they were read. So the sender verifies what it reads
  * (kv_view.h), and the head's prev_hash has a digest of the sender's index, with which the receiver
  * compares the versions. Its prev_index has the size of the versions' frames, for the receiver's progress.
- * Earlier releases may send 0 in either, and ignore it.
+ * In either, 0 stands for none.
  *
  * The receiver writes the base record last and only when the hash is right. Without it an opened
  * store is empty, so half a transfer can never pass for a state. It also refuses whatever kv_open
