@@ -1,10 +1,10 @@
-"""This build opens the data directories of released builds, and serves in one cluster with them during an upgrade.
+"""This build opens the data directories of released builds, and serves in one cluster with the last release during an upgrade.
 
 released/VERSION.tar.xz has two directories of one member, `killed` (SIGKILL) and `clean` (stopped),
 and in killed.json and killed.lease what both hold: 303 keys with histories, one compaction, a lease
 with a key, users and roles with auth enabled. Releases with the v2 API add its tree, in killed.v2.
 
-Only the mixed clusters need the released programs, which build_earlier.sh makes.
+Only the mixed clusters need released programs, which build_earlier.sh makes.
 """
 
 import base64
@@ -19,10 +19,6 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-from tests.cluster.shared import identity
-from tests.cluster.shared import reports as cluster_reports
-from tests.cluster.shared.console_client import Page
-from tests.cluster.shared.membership import add_member
 from tests.lib import Failure, expect, harness, options, released_build, until
 from tests.lib.harness import WITHOUT_RETRIES
 from tests.lib.wire.protobuf import fields_of, msg
@@ -31,10 +27,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 
 COMPACTED, REVISION = 150, 308
 # HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
-HASHES = {"0.1.0-early": 1440614467, "0.1.0": 2633389416, "0.2.0": 3704086295, "0.3.0": 3667911945}
+HASHES = {"0.1.0-early": 1440614467, "0.1.0": 2633389416, "0.2.0": 3704086295, "0.3.0": 3667911945, "0.4.0": 3850908573}
 WITHOUT_V2 = {"0.1.0-early"}
-BEFORE_0_2 = {"0.1.0-early", "0.1.0"}  # They know no incarnations and send no reports.
-MIXED = {"needs": lambda release: ["install", f"released:{release}"], "not_on_etcd": "it is about releases of Conclave"}
+MIXED = {"cases": ["0.4.0"], "needs": lambda release: ["install", f"released:{release}"],
+         "not_on_etcd": "it is about releases of Conclave"}
 
 
 class User:
@@ -164,10 +160,9 @@ def test_opens_directory(case, target):
 class Mixed:
     """A cluster of three whose members run an earlier build, each until it is upgraded."""
 
-    def __init__(self, cluster, released, has_v2):
+    def __init__(self, cluster, released):
         self.cluster = cluster
         self.released = released
-        self.has_v2 = has_v2
         self.count = 0
         self.compacted = 0
         for m in cluster.members:
@@ -208,10 +203,9 @@ class Mixed:
                 pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(
                     key=b"k%d" % (self.count // 2)))]), timeout=10)
             self.count += 1
-        if self.has_v2:
-            expect("a v2 write", v2_put(member, f"n{self.count}")[0], 201)
-            # The tree does not list it, since the members count its TTL down.
-            expect("a v2 write with a TTL", v2_put(member, f"_timed{self.count}?ttl=3600")[0], 201)
+        expect("a v2 write", v2_put(member, f"n{self.count}"), 201)
+        # The tree does not list it, since the members count its TTL down.
+        expect("a v2 write with a TTL", v2_put(member, f"_timed{self.count}?ttl=3600"), 201)
 
     def view(self, member):
         """The keys now and at the compact revision, the hash of the history, and the v2 tree."""
@@ -220,7 +214,7 @@ class Mixed:
             with member.client() as c:
                 r = c.maintenance.HashKV(pb.HashKVRequest(revision=now[1]), timeout=10)
             return (now, member.contents(self.compacted), r.hash, r.compact_revision,
-                    self.has_v2 and (v2_tree(member), v2_expiration(member, f"_timed{self.count}")))
+                    v2_tree(member), v2_expiration(member, f"_timed{self.count}"))
         except grpc.RpcError as e:
             return member.name, e.details()
         except urllib.error.HTTPError as e:
@@ -275,25 +269,21 @@ class Mixed:
         self.wait_equal()
 
 
-def v2_put(member, key="k"):
-    """The status and the text of the answer to a write of API 2."""
+def v2_put(member, key):
+    """Returns the status."""
     request = urllib.request.Request(f"http://{member.address}/v2/keys/{key}", b"value=v",
                                      {"Content-Type": "application/x-www-form-urlencoded"}, method="PUT")
-    try:
-        with urllib.request.urlopen(request, timeout=10) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as e:
-        return e.code, e.read().decode()
+    with urllib.request.urlopen(request, timeout=10) as answer:
+        return answer.status
 
 
-@options(cases=list(HASHES), timeout_s=600, **MIXED)
+@options(timeout_s=600, **MIXED)
 def test_upgrade_from(release, target):
     """Old and new members serve one cluster, whoever leads, and agree about all of it."""
     flags = ["--experimental-corrupt-check-time", "1s", "--snapshot-count", "50",
              "--experimental-snapshot-catchup-entries", "10"]
-    prefix = released_build(release)
     with harness.Cluster(target, 3, flags) as cluster:
-        mixed = Mixed(cluster, prefix, release not in WITHOUT_V2)
+        mixed = Mixed(cluster, released_build(release))
         cluster.start()
         one, two, three = cluster.members
         mixed.check()
@@ -303,24 +293,17 @@ def test_upgrade_from(release, target):
         mixed.check()
         mixed.send_state(two, one)  # the same state back, to a member that is already new
         kept = [name for name in os.listdir(f"{one.data_dir}/member") if name.startswith("db.kept-")]
-        expect("kept keyspaces: the uncompared original, and not its copy", len(kept), 1)
-        if not mixed.has_v2:
-            status, text = v2_put(one)  # the others would pass over it
-            if status < 500 or "a release without API 2" not in text:
-                raise Failure(f"a write of API 2 beside old members: {status} {text}")
+        expect("kept keyspaces", kept, [])
         mixed.check()
-        for m in (two, three):
+        one.stop()
+        mixed.downgrade(one)  # This is possible only while a member still runs the earlier release.
+        one.start()
+        cluster.wait_healthy()
+        mixed.check()
+        for m in cluster.members:
             m.stop()
             del m.args
             m.start()
-            cluster.wait_healthy()
-            mixed.check()
-        expect("a write of API 2", v2_put(one)[0], 201)
-        mixed.check()
-        if mixed.has_v2:  # The data format is the same, so the packages allow going back.
-            one.stop()
-            mixed.downgrade(one)
-            one.start()
             cluster.wait_healthy()
             mixed.check()
         for m in cluster.members:
@@ -360,11 +343,11 @@ class Session(threading.Thread):
                 return None
 
 
-@options(cases=sorted(HASHES.keys() - BEFORE_0_2), **MIXED)
+@options(**MIXED)
 def test_leases_survive_upgrade_from(release, target):
     """One client holds a lock and another wants it, while each mix of releases is led by each member."""
     with harness.Cluster(target, 3) as cluster:
-        mixed = Mixed(cluster, released_build(release), True)
+        mixed = Mixed(cluster, released_build(release))
         cluster.start()
         first = cluster.members[0]
         holder, rival = Session(cluster.members), Session(cluster.members)
@@ -394,65 +377,4 @@ def test_leases_survive_upgrade_from(release, target):
         expect("the rival gets the lock once its holder is gone", rival.lock(first, 60) is not None, True)
         rival.stopping.set()
         cluster.check_equal()
-        cluster.stop()
-
-
-@options(cases=sorted(BEFORE_0_2), **MIXED)
-def test_forced_start_with(release, target):
-    """A forced copy leaves old members alone, and an old member that joins a forced one stays after its upgrade."""
-    prefix = released_build(release)
-    with harness.Cluster(target, 3) as cluster:
-        mixed = Mixed(cluster, prefix, False)
-        cluster.start()
-        *old, original = cluster.members
-        with original.client() as c:  # A joining member replays the former peers for a while.
-            for _ in range(16):
-                c.put("large", bytes(1 << 20), timeout=30)
-        original.stop()
-        copy = identity.forced_copy(original)
-        cluster.members = [copy]
-        try:
-            add_member(cluster, copy, "new").start()
-            cluster.wait_healthy()
-            identity.write(copy, "copy")
-            cluster.stop()
-        finally:
-            cluster.members += [*old, original]
-        for m in old:
-            identity.holds(m, "copy", False)
-        cluster.stop(settle=False)
-        cluster.members = [original]
-        del original.args
-        identity.restart(original, *identity.FORCE)
-        original.wait_healthy()
-        joiner = add_member(cluster, original, "joiner")
-        mixed.downgrade(joiner)
-        joiner.start()
-        joiner.stop()
-        del joiner.args
-        joiner.start()
-        identity.write(joiner, "upgraded")
-
-
-@options(cases=sorted(BEFORE_0_2), **MIXED)
-def test_reports_with(release, target):
-    """An old member is listed with what the others know of it, and gets no frame that it would refuse."""
-    prefix = released_build(release)
-    with harness.Cluster(target, 3) as cluster:
-        mixed = Mixed(cluster, prefix, False)
-        old, *new = cluster.members
-        for m in new:
-            del m.args
-        cluster.start()
-        page = Page(new[0].address)
-        for leader in (old, new[1]):
-            mixed.lead(leader)
-            status = cluster_reports.wait_for(page, "status", f"{leader.name} leads, and {old.name} is connected", lambda s, m=leader: (
-                s.get("leader") == m.name and s["verdict"] == "healthy" and cluster_reports.by_name(s)[old.name]["state"] == "connected"))
-            expect("its error", cluster_reports.by_name(status)[old.name]["error"], "its release sends no reports")
-            expect("who has another version", [f["subject"] for f in cluster_reports.findings(status, "versions", "warning")], [old.name])
-        cluster_reports.wait_for(page, "samples", "the new members' samples",
-                                 lambda s: set(cluster_reports.by_name(s)) == {m.name for m in new})
-        cluster_reports.check_hashes(page, "", cluster.members, [old])
-        old.expect_metric_at_most('conclave_raftd_peer_refused_total{Reason="malformed"}', 0)
         cluster.stop()

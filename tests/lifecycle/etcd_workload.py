@@ -101,9 +101,8 @@ def access(permissions):
 
 
 class Workload:
-    def __init__(self, rng, nodes, is_plain, has_v2=True):
+    def __init__(self, rng, nodes, has_v2=True):
         self.has_v2 = has_v2
-        self.is_plain = is_plain
         self.rng = rng
         self.nodes = nodes
         self.uses_v3 = rng.random() < 0.8 or not has_v2  # etcd 3.4 records its applied index only with a v3 write
@@ -137,7 +136,7 @@ class Workload:
             self.call("auth/role/add", name=name)
         # etcd before 3.4.26 and 3.5.8 stores an empty range. A log entry does not tell whether it was stored, so
         # the hash makes every member write its database first.
-        if self.rng.random() < 0.3 and not self.is_plain:
+        if self.rng.random() < 0.3:
             self.call("auth/role/grant", name="r0", perm={"key": b64("z/"), "range_end": b64("z")})
             for node in self.nodes:
                 retried(lambda n=node: n.api.must("kv/range", key=b64("k")) and n.api.maintenance("Hash", pb.HashRequest()))

@@ -55,7 +55,6 @@ ELSEWHERE = {
     "That works only after `member add`": "cluster/consensus/mismatch/longer-list-makes-no-second-cluster",
     "Type on the host of each": "cluster/consensus/bootstrap/birth-by-endpoints",
     "use `conclave join` and `conclave remove` on its hosts": "tests/hosts: the steps of docs/operations.md",
-    "run `conclave remove NAME` on a member instead": "trust/members/member-remove-is-refused-beside-the-earlier-release",
     "had to enroll this host first": "trust/joining/refused-replacement-beside-the-earlier-release-says-what-remains",
     "`systemctl enable --now conclave-backup.timer`": "hosts/status/stale-backup-is-reported",
     "should have no part in the cluster": "hosts/status/former-member-keeps-the-ca-key",

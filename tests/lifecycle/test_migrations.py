@@ -14,7 +14,8 @@ import shutil
 import signal
 import subprocess
 
-from tests.lib import Failure, options, released_build, until
+from tests.compat.stored import unpack
+from tests.lib import Failure, options, until
 from tests.lib.harness import HEAL_S, Cluster, Member, Target
 from tests.lib.ports import free_port
 from tests.lib.wire import b64
@@ -111,15 +112,14 @@ def member_id(node):
 
 
 class Run:
-    def __init__(self, seed, cluster, is_plain, is_live):
-        """is_plain: only what release 0.1.0 can migrate."""
+    def __init__(self, seed, cluster, is_live=False, nodes=None):
         self.is_live = is_live
         self.follow_rng = random.Random(-seed)
-        self.placements = ["default", "wal-dir"] if is_plain or is_live else PLACEMENTS
+        self.placements = ["default", "wal-dir"] if is_live else PLACEMENTS
         self.rng = random.Random(seed)
         self.cluster = cluster
-        self.nodes = [Node(cluster, self.rng, self.placements) for _ in range(self.rng.choice([2, 3, 3]))]
-        self.work = Workload(random.Random(self.rng.random()), self.nodes, is_plain, "--enable-v2" in cluster.flags)
+        self.nodes = nodes or [Node(cluster, self.rng, self.placements) for _ in range(self.rng.choice([2, 3, 3]))]
+        self.work = Workload(random.Random(self.rng.random()), self.nodes, "--enable-v2" in cluster.flags)
 
     # ---- under etcd ----
 
@@ -317,27 +317,6 @@ class Run:
             node.expect_not_logged(re.compile(r"compared what 3 of .*: [1-9]\d* differ"))
             node.expect_not_logged(REPAIR)  # which would hide a faulty migration
 
-    def upgrade(self, target):
-        """Lets each member of the earlier release lead and expire a v2 key, and upgrades them one by one."""
-        for node in self.nodes:
-            self.lead(node)
-            self.work.write_short_lived(1, uses_v3=False)
-            path = f"/short/{self.work.short_leases}"
-            until(f"{node.name} expires {path}", lambda n=node, p=path: retried(lambda: n.api.v2("GET", p))[0] == 404,
-                  pause_s=0.2)
-        self.cluster.target = target
-        for node in self.rng.sample(self.nodes, 3):
-            for other in self.nodes:  # No repair begins before all are upgraded.
-                other.expect_not_logged(REPAIR)
-            node.stop()
-            start([node])
-
-        def converged():
-            if self.difference() or not self.has_equal_grants():
-                return None
-            return f"repaired: {', '.join(node.name for node in self.nodes if REPAIR in node.log()) or 'none'}"
-        return until(lambda: f"the members converge: {self.difference()}, lease grants {self.lease_grants()}", converged, pause_s=0.2)
-
 
 def has_v2(etcd):
     return "--enable-v2" in subprocess.run([etcd.program, "--help"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -345,12 +324,12 @@ def has_v2(etcd):
 
 
 @contextlib.contextmanager
-def stopped_etcd(seed, etcd, is_plain=False, is_live=False):
+def stopped_etcd(seed, etcd, is_live=False):
     """A Run whose etcd members have had their workload."""
     if etcd:
         os.environ["CLUSTER_ETCD"] = os.path.abspath(etcd)
     with Cluster(Target("etcd"), 0, FLAGS + ["--enable-v2"] * has_v2(Target("etcd"))) as cluster:
-        run = Run(seed, cluster, is_plain, is_live)
+        run = Run(seed, cluster, is_live)
         run.live_with_etcd()
         yield run
 
@@ -378,12 +357,19 @@ def test_live(target, seed, etcd=""):
         check_migration(run, target)
 
 
-@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released:0.1.0"])
-def test_upgrade(target, seed, etcd="", upgrade_from="", live=False):
-    """An earlier release migrates and runs until its members disagree. They must converge once all are upgraded."""
-    with stopped_etcd(seed, etcd, is_plain=True, is_live=live) as run:
-        run.migrate(Target("conclave", os.path.abspath(upgrade_from or released_build("0.1.0"))))
-        remark = run.upgrade(target)
+@options(namespaces=True)
+def test_upgrade(target):
+    """Release 0.1.0 has migrated these members, and has expired v2 keys until they disagreed. They must converge.
+    The directories name their peer ports, which are certain to be free only in a namespace."""
+    with Cluster(target, 0, [*FLAGS, "--enable-v2"]) as cluster:
+        nodes = [Node(cluster, random.Random(0), ["default"]) for _ in range(3)]
+        for node, port in zip(nodes, (22931, 11418, 13828), strict=True):
+            node.peer_url = f"http://127.0.0.1:{port}"
+            unpack("0.1.0-migrated", node.name, node)
+        run = Run(0, cluster, nodes=nodes)
+        start(nodes)
+        until(lambda: f"the members converge: {run.difference()}, lease grants {run.lease_grants()}",
+              lambda: not run.difference() and run.has_equal_grants(), pause_s=0.2)
+        until("a member reports its repair", lambda: any(REPAIR in node.log() for node in nodes))
         run.keep_running()
         run.check_identical()
-        return remark

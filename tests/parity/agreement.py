@@ -9,7 +9,7 @@ from tests.lib import pb, until, wire
 
 STATE, READY, FROZEN, EXPORTED, RECEIPT, FINAL, OBSTACLE = range(0x46520000, 0x46520007)
 GET, ACTIVATE, DEACTIVATE = range(3)
-ALARM, LEARNER, V2_KEYS, V2_AUTH, LONG_NAME, RELEASE, UNSEEN = range(1, 8)
+ALARM, LEARNER, V2_KEYS, V2_AUTH, LONG_NAME = range(1, 6)
 REFUSAL = "etcdserver: no leader"
 
 

@@ -3,21 +3,19 @@
 import concurrent.futures
 import json
 import pathlib
-import re
 import shutil
 
 from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.console_client import Page
 from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
+from tests.compat.stored import unpack
+from tests.lib import Cluster, Target, expect, expect_in, options, until
 from tests.lib.ports import free_port
 
 QUICK = ["--heartbeat-interval=30", "--election-timeout=300"]
-CHECK = "--experimental-corrupt-check-time=1s"
 RANGE = '{"key": "aw==", "serializable": true}'
 OFF, ON = [404, 404], [200, 200]
-WITH_0_3_0 = ["install", "released:0.3.0"]
 
 
 def etcd():
@@ -39,9 +37,9 @@ def start_etcd_with_file(cluster, more=""):
     return member, OFF if member.http("/v3/kv/range", RANGE)[0] == 404 else ON
 
 
-def restart(member, *flags, target=None):
+def restart(member, *flags):
     member.stop()
-    member.cluster.target = member.target = target or Target.from_environment()
+    member.cluster.target = member.target = Target.from_environment()
     member.flags = list(flags)
     member.start()
 
@@ -77,15 +75,11 @@ def start_under_requests(member, expected):
             expect("the key that was sent over JSON", client.get("x")[0], None)
 
 
-def expect_after_restore(member, expected, target=None):
+def expect_after_restore(member, expected):
     ctl(member, "snapshot", "save", f"{member.dir}/backup.db")
-    with Cluster(1, QUICK, target=target) as restored:
+    with Cluster(1, QUICK) as restored:
         restore(restored, f"{member.dir}/backup.db")
         expect("JSON after a restore", routes(restored.start().members[0]), expected)
-
-
-def comparisons_since(marks):
-    return sum(len(re.findall(r"compared what 2 of 2 .*: \d+ differ", member.log(mark))) for member, mark in marks.items())
 
 
 @options(cases=["without-v2", "with-v2"], not_on_etcd="it only opens its own")
@@ -192,39 +186,12 @@ def test_json_stays_on_after_flags():
         start_under_requests(cluster.add_member(), ON)
 
 
-@options(needs=WITH_0_3_0, not_on_etcd="it only opens its own")
+@options(not_on_etcd="it only opens its own")
 def test_json_stays_on_after_a_migration_by_0_3_0():
-    with etcd() as cluster:
-        member, _ = start_etcd_with_file(cluster)
-        restart(member, target=Target("conclave", released_build("0.3.0")))
-        restart(member)
-        expect("JSON", routes(member), ON)
-
-
-@options(needs=WITH_0_3_0, not_on_etcd="it only opens its own")
-def test_release_0_3_0_reads_the_mark():
-    """The mark has one form before the first v2 write, and another after it."""
-    earlier = Target("conclave", released_build("0.3.0"))
-    with etcd() as cluster:
-        first, expected = start_etcd_with_file(cluster)
-        restart(first)
-        restart(first, "--enable-v2", CHECK)
-        second = cluster.add_member()
-        second.target, second.flags = earlier, [CHECK]
-        second.start()
-        for has_written in False, True:
-            if has_written:
-                until("a v2 write succeeds", lambda: first.http("/v2/keys/queue?value=1", "")[0] == 201)
-            expect_after_restore(first, ON, earlier)
-            expect_after_restore(first, expected)
-            marks = {member: member.log_mark() for member in cluster.members}
-            until("the members are compared twice more", lambda marks=marks: comparisons_since(marks) >= 2)
-            for member in cluster.members:
-                member.expect_not_logged(re.compile(r"compared what 2 of 2 .*: [1-9]\d* differ"))
-        restart(first, "--enable-v2", CHECK)
-        expect("JSON after a restart", routes(first), expected)
-        restart(first, target=earlier)
-        expect_in("queue", first.http("/v2/keys/?quorum=true")[1])
+    """The directory is that of an etcd 3.4 with a configuration file."""
+    with Cluster(1, QUICK) as cluster:
+        unpack("0.3.0-migrated", "from-file", cluster.members[0])
+        expect("JSON", routes(cluster.start().members[0]), ON)
 
 
 @options(not_on_etcd="it only opens its own")

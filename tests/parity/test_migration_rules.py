@@ -10,7 +10,9 @@ from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.divergence import refuses_reads
 from tests.cluster.shared.snapshots import ctl, file_with_orphans, restore
 from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until
+from tests.compat.stored import unpack
+from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, throughout, until
+from tests.lib.client import ROOT
 from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -100,37 +102,13 @@ def test_unused_v2_api_stays_off_after_a_restore():
         expect_no_v2(restored.start().members[0])
 
 
-@options(needs=["install", "released:0.3.0"], not_on_etcd="it only opens its own")
-def test_upgrade_closes_what_an_earlier_migration_opened():
-    earlier = Target("conclave", released_build("0.3.0"))
-    with etcd() as cluster:
-        store_old_v2_key(cluster)
+@options(cases=["unchanged", "expired", "written", "replaced"], not_on_etcd="it only opens its own")
+def test_v2_api_after_a_migration_by_0_3_0(case):
+    """etcd had the key /old. Under 0.3.0 it has expired, or a client has written /queue, or has also deleted /old.
+    Only a store in which clients have replaced all of etcd's keys stays open."""
+    with Cluster(1, QUICK) as cluster:
         member = cluster.members[0]
-        for _ in range(2):  # The second round shows that the earlier release still reads the directory.
-            switch(cluster, earlier)
-            cluster.start()
-            until("the earlier release serves the key", lambda: "swordfish" in member.http("/v2/keys/old?quorum=true")[1])
-            switch(cluster)
-            expect_no_v2(cluster.start().members[0])
-
-
-@options(needs=["install", "released:0.3.0"], cases=["expired", "written", "replaced"], not_on_etcd="it only opens its own")
-def test_upgrade_after_v2_keys_have_changed(case):
-    """Only a store in which clients have replaced all of etcd's keys stays open."""
-    with etcd() as cluster:
-        store_old_v2_key(cluster)
-        member = cluster.members[0]
-        if case == "expired":
-            NOBODY.must(member, "PUT", "keys/old?ttl=8", "swordfish")
-        switch(cluster, Target("conclave", released_build("0.3.0")))
-        cluster.start()
-        if case == "expired":
-            until("the key expires", lambda: member.http("/v2/keys/old?quorum=true")[0] == 404)
-        else:
-            until("a write succeeds", lambda: member.http("/v2/keys/queue?value=1", "")[0] == 201)
-        if case == "replaced":
-            NOBODY.must(member, "DELETE", "keys/old")
-        switch(cluster)
+        unpack("0.3.0-migrated", case, member)
         cluster.start()
         if case == "replaced":
             expect("the clients' keys", member.http("/v2/keys/queue")[0], 200)
@@ -140,23 +118,15 @@ def test_upgrade_after_v2_keys_have_changed(case):
                 expect_in(f"\n{line}\n", member.http("/metrics")[1])
 
 
-@options(needs=["install", "released:0.3.0"], not_on_etcd="it only opens its own")
+@options(not_on_etcd="it only opens its own")
 def test_v2_api_that_stays_open_is_reported():
-    """After 1,000 changes under 0.3.0, nothing tells etcd's keys from those of the clients."""
-    with etcd() as cluster:
-        store_old_v2_key(cluster)
-        member = cluster.members[0]
-        switch(cluster, Target("conclave", released_build("0.3.0")))
-        cluster.start()
-        until("a write succeeds", lambda: member.http("/v2/keys/queue?value=1", "")[0] == 201)
-        for _ in range(1000):
-            NOBODY.must(member, "PUT", "keys/used", "1")
-        cluster.enable_auth()
-        switch(cluster)
-        earlier = member.log_mark()
+    """After 1,000 changes of /used under 0.3.0, nothing tells etcd's keys from those of the clients. Logins are enabled."""
+    with Cluster(1, QUICK) as cluster:
+        member, cluster.user = cluster.members[0], ROOT
+        unpack("0.3.0-migrated", "busy", member)
         cluster.start()
         expect("the clients' key", member.http("/v2/keys/used")[0], 200)
-        until("the start warns", lambda: "anonymous clients can use v2 keys" in member.log()[earlier:])
+        member.wait_log("anonymous clients can use v2 keys")
         report = logins.ctl(member, f"--user={':'.join(cluster.user)}", "doctor", "--sample=0", "-w", "json")[1]
         expect("the doctor's finding", json.loads(report)["checks"]["v2-access"]["status"], "warning")
 

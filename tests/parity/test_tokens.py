@@ -6,7 +6,7 @@ import json
 import pathlib
 import time
 
-from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, throughout, until
+from tests.lib import Cluster, expect, hold, options, pb, throughout, until
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.parity.tokens import MARGIN_S, NO_SHARED_VALIDITY, SCALE, expect_valid, flags, log_in, log_out, paced, show, verdict
 
@@ -219,35 +219,6 @@ def test_use_counts_while_nothing_commits(scale=SCALE):
         throughout("the token is valid", lambda: all(expect_valid("it", verdict(m, token)) for m in followers),
                    TTL_S * scale + 2 * MARGIN_S)
         cluster.end_faults()
-
-
-def check_uses_count(cluster, member, scale):
-    busy, idle, revoked = (log_in(m) for m in cluster.members)
-    expect_valid("a fresh token", all(verdict(m, t) for m in cluster.members for t in (busy, idle, revoked)))
-    response = log_out(member, revoked)
-    expect_valid("the token of the logout", response[0] != 401)
-    expect("the logout", response, (200, {"revoked": True}))
-    expect("the revoked token", verdict(member, revoked), False)
-    until("the idle token expires", lambda: expect_valid("the busy token", verdict(member, busy)) and
-          show(member, idle, passive=True) is False, 30 * scale, pause_s=0.3)
-    expect_valid("the token in use", verdict(member, busy))
-
-
-@paced(needs=["install", "released:0.2.0"])
-def test_with_an_earlier_release(scale=SCALE):
-    """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
-    earlier = Target("conclave", released_build("0.2.0"))
-    with Cluster(3, flags(TTL_S, scale)) as cluster:
-        old, new, other = cluster.members
-        old.target = earlier
-        start(cluster)
-        for leader in new, old:
-            cluster.move_leader(leader)
-            check_uses_count(cluster, other, scale)
-        cluster.check_equal()
-        for member in cluster.members:
-            member.expect_not_logged("malformed")
-            member.expect_not_logged("has chain hash")
 
 
 @options(not_on_etcd=NO_SHARED_VALIDITY)

@@ -11,10 +11,10 @@ import subprocess
 import threading
 import time
 
-from tests.lib import Cluster, Target, error_of, expect, options, pb, released_build, throughout, until
+from tests.lib import Cluster, Target, error_of, expect, options, pb, throughout, until
 from tests.lib.wire.protobuf import msg
-from tests.parity.agreement import (ACTIVATE, ALARM, DEACTIVATE, EXPORTED, FINAL, FROZEN, GET, LEARNER, LONG_NAME, OBSTACLE, READY,
-                                    REFUSAL, RELEASE, STATE, UNSEEN, V2_AUTH, V2_KEYS, digest, freeze, snapshot, vote)
+from tests.parity.agreement import (ACTIVATE, ALARM, DEACTIVATE, EXPORTED, FINAL, FROZEN, LEARNER, LONG_NAME, OBSTACLE, READY,
+                                    REFUSAL, STATE, V2_AUTH, V2_KEYS, digest, freeze, snapshot, vote)
 
 UNUSUAL_LEASES = (-5, 2**63 - 1)
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -271,29 +271,6 @@ def test_what_etcd_cannot_restore_prevents_the_freeze():
             expect_obstacle(LEARNER)
             client.call("Cluster/MemberRemove", msg((1, learner.id)))
             freeze(cluster)
-
-
-@options(needs=["install", "released:0.2.0"])
-def test_earlier_release_is_an_obstacle():
-    with Cluster(3) as cluster:
-        old, new = cluster.members[:2]
-        old.target = Target("conclave", released_build("0.2.0"))
-        cluster.start()
-        expect("the old member's response", vote(old), {})
-        until("the new member has reached the old one", lambda: vote(new)[OBSTACLE] != [UNSEEN])
-        expect("the new member's obstacle", vote(new)[OBSTACLE], [RELEASE])
-        vote(new, ACTIVATE, READY)
-        until("the old member has taken it for an alarm", lambda: vote(old, GET, READY).get(READY) == [0])
-        old.stop()
-        until("a member that is down is another obstacle", lambda: vote(new)[OBSTACLE] == [UNSEEN])
-        old.target = cluster.target
-        old.start()
-        cluster.wait_healthy()
-        until("the upgrade is noticed", lambda: OBSTACLE not in vote(new))
-        index = freeze(cluster)
-        for member in cluster.members:
-            rows = vote(member, ACTIVATE, EXPORTED, index << 32 | digest(snapshot(member)))
-        expect("the upgraded member has the same state", FINAL in rows)
 
 
 def test_client_port_cannot_advance_the_agreement():

@@ -10,14 +10,12 @@ import json
 import random
 import time
 
-import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import Failure, harness, options, released_build, until
+from tests.compat.stored import unpack
+from tests.lib import Failure, harness, options, until
 from tests.soak import usage
 from tests.soak.usage import MB, RECLAIM_S, allowed_mb
-
-BLOATING_RELEASE = "0.1.0"
 
 
 class Store:
@@ -56,13 +54,11 @@ class Store:
         if files > allowed_mb(in_use):
             raise Failure(f"under load: {files:.0f} MB of files for at most {in_use:.0f} MB in use")
 
-    def rewrite(self, count, value_bytes, rounds, before_round=lambda _: None, check=True):
+    def rewrite(self, count, value_bytes, rounds):
         versions = [self.prepare(b"hot", count, value_bytes) for _ in range(2)]
         for i in range(rounds):
-            before_round(i)
             self.send(versions[i % 2])
-            if check:
-                self.check_under_load()
+            self.check_under_load()
             self.compact()
 
     def settle(self, other_mb=0):
@@ -181,18 +177,19 @@ def test_v2(target):
         return report
 
 
-@options(needs=["install", f"released:{BLOATING_RELEASE}"])
 def test_after_upgrade(target):
-    """No compaction or write follows the upgrade."""
-    with running(harness.Target("conclave", released_build(BLOATING_RELEASE))) as store:
-        member = store.member
-        store.rewrite(200, 100_000, 20, lambda i: store.send(store.prepare(b"cold%d" % i, 10, 6000)), check=False)
-        until("the old release has removed the history", lambda: usage.in_use_mb(store.client) < 30)
-        member.stop()
+    """Release 0.1.0 has rewritten and compacted the hot keys 20 times. No compaction or write follows the upgrade."""
+    value = random.Random(1).randbytes(100_000)  # All keys share it, so that the archive is small.
+    usage.keep_data_on_disk()
+    with harness.Cluster(target, 1) as cluster:
+        member = cluster.members[0]
+        unpack("0.1.0-bloated", "single", member)
         bloated = usage.keyspace_mb(member)
         if bloated <= allowed_mb(50):
-            raise Failure(f"the old release left only {bloated:.0f} MB, so this test shows nothing")
-        member.cluster.target = target
-        member.start()
-        grpc.channel_ready_future(store.client.channel).result(harness.HEAL_S)
-        return f"from {bloated:.0f} MB to {store.settle()}"
+            raise Failure(f"the directory has only {bloated:.0f} MB, so this test shows nothing")
+        cluster.start()
+        store = Store(member)
+        store.expected = {b"hot/%06d" % i: value for i in range(200)}
+        store.expected.update({b"cold%d/%06d" % (n, i): value[:6000] for n in range(20) for i in range(10)})
+        with store.client:
+            return f"from {bloated:.0f} MB to {store.settle()}"

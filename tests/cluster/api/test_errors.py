@@ -463,8 +463,8 @@ ROWS = [
         lambda s: s.ask(auth("UserList"), b"",
                         Caller(s.member, login(s.caller, "rouser", "pw-rouser")))]),
     Row(C.PERMISSION_DENIED, "etcdserver: permission denied: v2 authentication protects this snapshot; give "
-        "conclavectl a v2 user with the role root in --user or ETCDCTL_USER (etcdctl and "
-        "earlier releases of conclavectl cannot send one)", v2_secured=[(MAINT + "Snapshot", b"")]),
+        "conclavectl a v2 user with the role root in --user or ETCDCTL_USER (etcdctl "
+        "cannot send one)", v2_secured=[(MAINT + "Snapshot", b"")]),
     Row(C.PERMISSION_DENIED, "etcdserver: permission denied: v2 authentication protects this snapshot; the v2 "
         "user name or password is wrong, or the user lacks the role root", v2_secured=[
             lambda s: s.ask(MAINT + "Snapshot", b"", Caller(s.member, "Basic cm9vdDp3cm9uZw=="))]),  # root:wrong
@@ -574,9 +574,6 @@ ROWS = [
     Row(C.PERMISSION_DENIED, "etcdserver: only an administrator changes the members of this cluster: "
         "use `conclave join` and `conclave remove` on its hosts",
         never="not in these scenes: it takes managed certificates, as in managed.py"),
-    Row(C.FAILED_PRECONDITION, "etcdserver: a member runs release 0.3.0 or earlier, so this request would not revoke the "
-        "host's key: run `conclave remove NAME` on a member instead",
-        never="not in these scenes: it takes a trustd of that release, as in tests/trust/test_members.py"),
     Row(C.INTERNAL, "etcdserver: internal error",
         never="one of our daemons said what another does not understand"),
     Row(C.UNIMPLEMENTED, "etcdserver: not implemented", never="every method is offered"),

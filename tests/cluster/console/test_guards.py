@@ -147,7 +147,7 @@ def test_console_guards(target):
             expect("the v3 key", "kvs" in page.must("/kv/range", RANGE), False)
             expect("the v2 key", page.get("/console/v2/keys/forbidden").status, 404)
         page = Page(member.address)
-        expect_text("through an older proxy", page.call("/kv/put", PUT, headers={"X-Conclave-Proxy": "1"}), 404, "upgrade")
+        expect_text("forwarded by a proxy", page.call("/kv/put", PUT, headers={"X-Conclave-Proxy": "1"}), 404, "through this proxy")
         for path in ("/console/", "/console/config", "/console/v2/keys/"):
             expect(f"{path} at the metrics port", Page(metrics).get(path).status, 404)
             expect(f"{path} at the admin socket", curl(member, path)[0], 404)

@@ -17,8 +17,8 @@ from tests.cluster.shared.backups import PATIENT, must
 from tests.cluster.shared.host_status import Host, idle_systemctl, refusal, site
 from tests.cluster.shared.managed_hosts import Authority, Site, new_key
 from tests.cluster.shared.terminal import Terminal
-from tests.lib import Failure, expect, options, released_build, until
-from tests.lib.harness import DAEMONS, Target
+from tests.lib import Failure, expect, options, until
+from tests.lib.harness import DAEMONS
 from tests.lib.ports import free_port
 
 QUICK = ["--sample=0", "--max-sync=1h"]
@@ -493,27 +493,6 @@ def test_status_before_the_members_are_read(target):
         n3.resume(paused)
         n3.wait_healthy()
     return "it is not said to have another member list"
-
-
-@options(needs=("install", "released:0.1.0"))
-def test_status_during_an_upgrade(target):
-    """Members of the last release have no view, no admin socket and fewer metrics."""
-    old = Target("conclave", released_build("0.1.0"))
-    with site(target, 3) as cluster:
-        n1, n2, n3 = cluster.members
-        for host in (n1, n2):
-            host.file.write_text(re.sub("backup-record:.*", "", host.file.read_text()))
-            host.args = lambda h=host: [old.program, f"--config-file={h.file}"]
-        for host in cluster.members:
-            host.launch()
-        n3.wait_healthy()
-        enable_auth(n3.admin())
-        for host in (n1, n3):
-            shows(host, "healthy", failures_tolerated=1, conflicts=[], alarms=[])
-        finds(n3.command("doctor"), members="ok: 3 of 3", split="ok", config="ok")
-        n3.stop()
-        shows(n1, "degraded", states={"n3": "voter down"}, quorum=True)
-    return "old and new members are described"
 
 
 def test_status_backup(target):

@@ -103,7 +103,7 @@ def test_top_output(target):
         check_v2_auth(member)
         cluster.stop()
     with Cluster(Target("etcd"), 1).start() as etcd:
-        must(1, "it is etcd, or Conclave before 0.2.0", target.program + "ctl", *ctl(etcd.members[0])[1:], *TOP)
+        must(1, "it may be etcd", target.program + "ctl", *ctl(etcd.members[0])[1:], *TOP)
     return "tables, JSON, a terminal and errors"
 
 

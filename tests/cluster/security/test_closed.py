@@ -440,7 +440,7 @@ def test_snapshot_of_protected_v2_keys(target):
                 status, text = ctl(node, *flags, "snapshot", "save", path)
                 if status == 0 or "v2 authentication protects this snapshot" not in text or os.path.exists(path):
                     raise Failure(f"snapshot save {flags}: {status} {text}")
-                expect(f"the advice in {text}", ("password is wrong" if flags else "earlier releases") in text, True)
+                expect(f"the advice in {text}", ("password is wrong" if flags else "etcdctl cannot send one") in text, True)
             saves(node, "root:v2")
             request = urllib.request.Request(f"{node.client_url}/v3/maintenance/snapshot", b"{}",
                                              User("root", "v2").headers)

@@ -14,7 +14,7 @@ from tests.cluster.security.test_lagging import FLAGS, lagging, outcome, start, 
 from tests.cluster.shared.auth import BAD_TOKEN, login
 from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.snapshots import restore
-from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, until
+from tests.lib import Cluster, expect, hold, options, pb, until
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, rng
 from tests.lib.wire.protobuf import msg
 from tests.parity.test_tokens import jwt
@@ -41,11 +41,9 @@ def change(root, changes):
 
 
 @contextlib.contextmanager
-def with_boss(size, *flags, earlier=None):
+def with_boss(size, *flags):
     """Yields the cluster and root's client at the leader. The user boss has the role root too."""
     with Cluster(size, [*FLAGS, *flags]) as cluster:
-        if earlier:
-            cluster.members[0].target = Target("conclave", released_build(earlier))
         pathlib.Path(cluster.dir, "key").write_bytes(KEY)
         cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={cluster.dir}/key")
         cluster.start().enable_auth()
@@ -60,7 +58,7 @@ def token_of(member, password="pw"):
 
 
 def as_of_etcd(token):
-    """The same token with only the claims that etcd and 0.3.0 write."""
+    """The same token with only the claims that etcd writes."""
     claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
     return jwt(KEY, json.dumps({name: claims[name] for name in ("username", "revision", "exp")}))
 
@@ -226,21 +224,6 @@ def test_jwt_renews_no_lease_while_its_password_arrives_in_a_snapshot():
                 follower.signal("gatewayd", signal.SIGCONT)
             response = c.getresponse().read()
             expect(f"the keep-alive is refused: {response}", b"invalid auth token" in response)
-
-
-@options(needs=["install", "released:0.3.0"], not_on_etcd=NOT_ON_ETCD)
-def test_jwts_pass_between_releases():
-    with with_boss(2, earlier="0.3.0") as (cluster, root):
-        old, new = cluster.members
-        tokens = [token_of(old), token_of(new)]
-        for leader in old, new:
-            cluster.move_leader(leader)
-            for path, request in (KV + "Put", msg((1, "k"))), (LEASE + "LeaseGrant", msg((1, 600))), (auth("UserList"), b""):
-                expect(path, [ask(member, token, path, request) for member in (old, new) for token in tokens], [OK] * 4)
-        expect("the change at 0.3.0", ask(old, tokens[1], auth("UserChangePassword"), msg((1, "boss"), (2, "new"))), OK)
-        for token in tokens:
-            expect_refused(new, token)
-        expect("a new token of 0.3.0", ask(new, token_of(old, "new")), OK)
 
 
 @options(not_on_etcd=NOT_ON_ETCD)

@@ -16,7 +16,7 @@ from tests.cluster.shared.admin_socket import admin, give_socket
 from tests.cluster.shared.auth import BAD_TOKEN, DENIED, EMPTY, READWRITE, login
 from tests.cluster.shared.backups import must
 from tests.cluster.shared.v2 import NOBODY, User
-from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, until
+from tests.lib import Cluster, expect, hold, options, pb, until
 from tests.lib.client import ROOT
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, MAINT, OK, Caller, auth, outcome_of, rng
 from tests.lib.wire.protobuf import fields_of, msg
@@ -301,19 +301,3 @@ def test_an_old_v2_password_gets_no_snapshot_from_a_member_that_lags():
             with contextlib.suppress(grpc.RpcError):
                 expect("the parts of the snapshot", len(list(snapshot)), 0)
             expect("the snapshot", snapshot.code(), grpc.StatusCode.PERMISSION_DENIED)
-
-
-@options(needs=["install", "released:0.3.0"])
-def test_keep_alives_reach_a_leader_of_the_earlier_release():
-    with Cluster(2, FLAGS) as cluster:
-        old, new = cluster.members
-        old.target = Target("conclave", released_build("0.3.0"))
-        cluster.start()
-        for leader, follower in (old, new), (new, old):
-            cluster.move_leader(leader)
-            with follower.client() as client, Caller(follower) as caller:
-                lease = client.grant(600)
-                result = until("a keep-alive", lambda c=caller, i=lease: c.first_of_stream(LEASE + "LeaseKeepAlive", msg((1, i)))[1])
-                expect("the TTL", fields_of(result)[3], [600])
-                caller.must(LEASE + "LeaseRevoke", msg((1, lease)))
-                expect("the TTL after a revocation", client.keep_alive(lease), 0)
