@@ -198,11 +198,9 @@ int return_refuse(enum freeze_obstacle obstacle)
     case FREEZE_OBSTACLE_LONG_NAME:
         return admin_fail("a user or role has a name that is too long for etcd's database: delete "
                           "it first");
-    case FREEZE_OBSTACLE_RELEASE:
-        return admin_fail("a member runs an earlier release of Conclave: upgrade it first");
     case FREEZE_OBSTACLE_UNSEEN:
-        return admin_fail("a member is down, and may have an earlier release of Conclave: upgrade "
-                          "or start it first, or add --skip-wait if its host is lost");
+        return admin_fail(
+            "a member is down: start it first, or add --skip-wait if its host is lost");
     case FREEZE_OBSTACLE_NONE:
         break;
     }

@@ -94,9 +94,8 @@ static void update_view(struct loop *l)
     v->ready = vote_has_own(vote, FREEZE_READY)   ? READY_THIS_HOST
                : vote_has_any(vote, FREEZE_READY) ? READY_ONLY_OTHERS
                                                   : READY_NOBODY;
-    /* A member's release is no obstacle here, because return_quorum_of waits for that member. */
-    v->has_obstacle = obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_RELEASE &&
-                      obstacle != FREEZE_OBSTACLE_UNSEEN;
+    /* A member that is down is no obstacle here, because return_quorum_of waits for it. */
+    v->has_obstacle = obstacle != FREEZE_OBSTACLE_NONE && obstacle != FREEZE_OBSTACLE_UNSEEN;
     v->has_other_receipt =
         vote_has_any(vote, FREEZE_RECEIPT) && !vote_has(vote, FREEZE_RECEIPT, l->record->receipt);
     v->has_voted = vote_has_own(vote, FREEZE_EXPORTED);

@@ -43,9 +43,8 @@ enum freeze_obstacle {
     FREEZE_OBSTACLE_V2_KEYS,
     FREEZE_OBSTACLE_V2_AUTH,
     FREEZE_OBSTACLE_LONG_NAME, /* of a user or role, for a key of etcd's database */
-    /* Only a GET reports these two, because they are no replicated state. The caller has to heed them. */
-    FREEZE_OBSTACLE_RELEASE, /* A running member's release lacks this agreement. */
-    FREEZE_OBSTACLE_UNSEEN,  /* A member that is down is not known to have it. */
+    /* Only the GET of a 0.4.0 member reports this, for a member that it has not reached yet. */
+    FREEZE_OBSTACLE_UNSEEN = 7,
 };
 
 static inline bool freeze_is_row(uint32_t type)
