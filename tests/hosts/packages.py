@@ -87,8 +87,7 @@ def renumber(source, target):
 
 
 def build_revision(revision):
-    """Takes a git revision, or the version of a release. A revision without debian/ gets today's, less the files that it
-    does not have. Its unit is its own. The packages are kept for the next run."""
+    """Takes a git revision, or the version of a release. The packages are kept for the next run."""
     with locked(WORK / "revision.lock"):
         _build_revision(shell('top=$PWD; . tests/build.sh; commit_of "$1"', revision))
 
@@ -99,18 +98,9 @@ def _build_revision(revision):
         return
     source = fresh(WORK / "revision")
     shell('git archive "$1" | tar -x -C "$2"', revision, source)
-    if not (source / "debian").exists():
-        shutil.copytree(TOP / "debian", source / "debian")
-        shell("sed -i '/man8/d; /timer/d; /monitoring/d' conclave.install; sed -i 's/ conclave-proxy.service//' rules;"
-              "sed -i /register/d conclave-client.install;"
-              "sed -i 's/conclave.conf.yml/conclave.yml/' ../systemd/conclave.service", cwd=source / "debian")
     build(source, source / "debs", **FAST_COMPRESSION)
     renumber(source / "debs", DEBS / "revision")
     built.write_text(commit)
-
-
-def revision_has_trustd():
-    return "conclave-trustd" in shell('dpkg-deb -c "$1"/conclave_*.deb', DEBS / "revision")
 
 
 def build_by_hand():

@@ -9,9 +9,9 @@ from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.runbook import Runbook
 from tests.hosts.scenario import live, scenario
-from tests.lib import Skip, expect, expect_in
+from tests.lib import expect, expect_in
 
-REVISION = "0.2.0"
+REVISION = "0.4.0"
 
 
 class Site(machines.Site):
@@ -68,7 +68,7 @@ def is_within(old, new):
 def earlier_revision_forms_a_cluster(s):
     at_once(s.hosts, Host.boot)
     at_once(s.hosts, lambda host: host.install("new" if host is s.n4 else "revision"))
-    s.n1.sh("conclave init; conclavectl --admin auth disable")  # The earlier revision may lack --no-auth.
+    s.n1.sh("conclave init; conclavectl --admin auth disable")
     for host, role in (s.n2, "member"), (s.n3, "member"), (s.app, "proxy"), (s.gone, "proxy"):
         token = json.loads(s.n1.sh(f"conclave token create --role {role} -w json 2>/dev/null"))["token"]
         host.sh(f"conclave join {'--proxy ' * (role == 'proxy')}{token}")
@@ -181,8 +181,6 @@ STEPS = [
 @scenario(STEPS, timeout_s=3600)
 def test_managed(revision=REVISION):
     packages.build_revision(revision)
-    if not packages.revision_has_trustd():
-        raise Skip(f"{revision} has no managed clusters")
     live("upgrade-managed", Site, STEPS)
 
 
@@ -197,7 +195,7 @@ def hosts_boot(s):
 
 
 def earlier_revision_runs(s):
-    """etcd's keys configure the members, as every revision knows them. The proxy is today's."""
+    """The proxy is today's."""
     at_once(s.hosts, lambda host: host.offer("new" if host is s.app else "revision"))
     s.book.follow("Install the packages")
     cluster = ",".join(f"{m.name}=http://{m.address}:2380" for m in s.members)
@@ -216,12 +214,9 @@ systemctl start conclave"""))
 
 
 def earlier_revision_is_upgraded(s):
-    """A build that does not tell its place is left running, and the operator follows the package's advice."""
     at_once(s.members, lambda host: host.offer("new"))
-    outputs = at_once(s.members, lambda host: s.book.follow("Upgrade the hosts", 1, only=[host]))
-    for member, output in zip(s.members, outputs, strict=True):
-        if "Once that is corrected: systemctl restart conclave" in output:
-            member.sh("systemctl restart conclave")
+    at_once(s.members, lambda host: s.book.follow("Upgrade the hosts", 1, only=[host]))
+    for member in s.members:
         member.sh(RUNS_INSTALLED_BUILD % "conclave")
         member.wait_for_status(" of 3")
         member.wait("conclavectl endpoint health")

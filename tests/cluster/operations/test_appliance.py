@@ -46,13 +46,13 @@ esac
 
 
 def test_restart_in_turn_reads_the_slot():
-    """The field decides where there is one, and the status of release 0.1.0 is still understood."""
+    """The field decides where there is one, and a proxy needs none."""
     script = str(TOP / "systemd/restart-in-turn")
     cases = {
         "raftd ready: other words; stored ready; restart-slot=1/1": True,
         "proxyd ready; restart-slot=1/1": True,
         "raftd ready: leader, cannot reach a, member 1 of 1; stored ready; restart-slot=none": False,
-        "raftd ready: leader, member 1 of 1; stored ready; gatewayd ready": True,
+        "raftd ready: leader, member 1 of 1; stored ready; gatewayd ready": False,
         "proxyd ready": True,
         "raftd ready: follower, cannot reach proxyd; stored ready; gatewayd ready": False,
     }
@@ -65,6 +65,21 @@ def test_restart_in_turn_reads_the_slot():
                                   env={"PATH": f"{folder}:{os.environ['PATH']}", "STATUS": status})
             expect(str(status), ("restarted" in done.stdout, done.returncode), (restarts, 0 if restarts else 1))
     return f"{len(cases)} status lines"
+
+
+def test_package_refuses_to_upgrade_a_running_member_of_an_old_release():
+    script = (TOP / "debian/conclave.preinst").read_text().replace("#DATA_FORMAT#", "99")
+    member, alone = "raftd ready; restart-slot=2/3", "raftd ready; restart-slot=1/1"
+    with tempfile.TemporaryDirectory() as folder:
+        for version, status, is_running, refuses in (
+                ("0.3.0", member, True, True), ("0.2.0", "raftd ready", True, True), ("0.3.0", member, False, False),
+                ("0.3.0", alone, True, False), ("0.2.0", "proxyd ready", True, False), ("0.4.0", member, True, False)):
+            with open(folder + "/systemctl", "w") as f:
+                f.write(SYSTEMCTL if is_running else SYSTEMCTL.replace("echo conclave.service", ""))
+            os.chmod(f.name, 0o755)
+            done = subprocess.run(["sh", "-c", script, "preinst", "upgrade", version], capture_output=True, text=True, check=False,
+                                  env={"PATH": f"{folder}:{os.environ['PATH']}", "STATUS": status})
+            expect(f"{version}, {status}, {is_running}", ("stop all members" in done.stderr, done.returncode), (refuses, int(refuses)))
 
 
 def test_manager_keeps_the_sockets(target):
