@@ -45,11 +45,6 @@ static struct endpoint *pick(struct attempts *a)
     return members_pick(m, a->tried);
 }
 
-bool attempts_have_member(struct attempts *a)
-{
-    return pick(a) != NULL;
-}
-
 struct http_client *attempts_client(struct attempts *a, enum traffic traffic)
 {
     a->client = endpoint_client_for(a->at, traffic);

@@ -70,8 +70,6 @@ struct http_client *attempts_client(struct attempts *a, enum traffic traffic);
 bool attempts_note_failure(struct attempts *a, struct bytes text);
 /* A learner was chosen because no voter is connected. Returns true if one may be found soon. */
 bool attempts_await_voter(struct attempts *a);
-/* Whether this round has a member left. */
-bool attempts_have_member(struct attempts *a);
 /* Whether there is time for another attempt. The first call starts the clock. */
 bool attempts_have_time(struct attempts *a);
 /* A member has begun to serve a long request, so a later failure gets all members and time again. */

@@ -11,7 +11,6 @@
 
 #include "lib/api/errors.h"
 #include "lib/http/http_path.h"
-#include "lib/server/passive.h"
 #include "lib/server/slow_line.h"
 #include "lib/util/text/go_text.h"
 #include "proxyd/forward/attempts.h"
@@ -217,13 +216,6 @@ static struct bytes error_text_of(const struct forward *f)
     return peek_after(body, "\"message\":\"");
 }
 
-/* Members of 0.2.0 and earlier lack the route, and any other member can revoke the token. */
-static bool is_unknown_logout(const struct forward *f)
-{
-    return !f->begun && http_call_status(f->upstream) == 404 &&
-           server_request_is_logout(f->request);
-}
-
 /* Whether the end of an attempt proves that its request was not applied. */
 static bool was_refused(const struct forward *f, int error)
 {
@@ -232,7 +224,7 @@ static bool was_refused(const struct forward *f, int error)
     if (error != 0)
         return http_call_reset_code(f->upstream) == HTTP_RESET_REFUSED_STREAM;
     text = error_text_of(f);
-    return call_came_back(f->upstream) || is_unknown_logout(f) || refusal_is_harmless(text) ||
+    return call_came_back(f->upstream) || refusal_is_harmless(text) ||
            refusal_is_of_one_member(text);
 }
 
@@ -255,8 +247,6 @@ static bool may_retry(struct forward *f)
 static bool take_response(struct forward *f)
 {
     if (endpoint_leads_back(f->attempts.at, f->upstream))
-        return true;
-    if (is_unknown_logout(f) && attempts_have_member(&f->attempts))
         return true;
     if ((!f->begun || f->waits) && may_retry(f) && attempts_have_time(&f->attempts))
         return true;

@@ -242,7 +242,7 @@ static void on_renewed(void *user, int code, struct bytes message)
     struct lock_waiter *c = user;
 
     c->renewal = NULL;
-    /* A refusal is not final: a member of 0.2.0 may have forgotten a token that the others know. */
+    /* A refusal is not final: a member of etcd that has restarted forgets a token that the others know. */
     if (code == GRPC_OK)
         c->renewal_tried = 0;
 }

@@ -1,6 +1,6 @@
 /*
  * Gets a ticket for a caller's token (lib/proto/ticket.h), and puts it into the caller.
- * Members of etcd and of earlier releases issue none, and the caller then has only its token.
+ * Members of etcd and of release 0.4.0 issue none, and the caller then has only its token.
  */
 #ifndef CONCLAVE_PROXYD_TICKET_HOLDER_H
 #define CONCLAVE_PROXYD_TICKET_HOLDER_H

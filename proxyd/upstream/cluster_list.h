@@ -1,7 +1,7 @@
 /*
  * The member list: as peers report it (GET /members at a peer URL), as members report it (MemberList),
  * and as <data-dir>/proxy/cluster keeps it for the next start. That file is etcd's {"PeerURLs":[...]},
- * with more keys that older releases ignore.
+ * with more keys that etcd ignores.
  */
 #ifndef CONCLAVE_PROXYD_CLUSTER_LIST_H
 #define CONCLAVE_PROXYD_CLUSTER_LIST_H

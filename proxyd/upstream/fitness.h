@@ -2,7 +2,7 @@
  * Whether a member that is connected can serve. An open connection does not tell: the member may hang,
  * be cut off from the proxy or from the cluster, or be a learner. So the proxy calls gRPC's health check
  * once a second and requires a leader. Then it asks for /readyz/linearizable_read, which also finds a
- * member whose disk or store hangs. Neither needs a login. A member of a release after 0.2.0 also
+ * member whose disk or store hangs. Neither needs a login. A member of Conclave also
  * reports its own state (pulse.h), which takes precedence.
  */
 #ifndef CONCLAVE_PROXYD_FITNESS_H

@@ -1,5 +1,5 @@
 /*
- * See json_check.h. Both questions work with every release and with etcd, and need no login. A GET
+ * See json_check.h. Both questions work with etcd too, and need no login. A GET
  * of a JSON path has the status 404 only if the gateway is off. For an origin, the proxy sends the
  * preflight request that a browser would. A proxy that gets the first question asks it in turn.
  */

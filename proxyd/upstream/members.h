@@ -53,8 +53,8 @@ void members_note_failure(struct members *m, struct endpoint *e, const struct ht
                           struct bytes text);
 /* After that: whether the call can get to another member, now or soon. `tried` is as for members_pick. */
 bool members_have_alternative(struct members *m, const struct endpoint *e, uint64_t tried);
-/* Its revision is too low, so the next check asks for its identity even if it refuses Status. A proxy
- * of 0.3.0 can move to a new cluster without telling. */
+/* Its revision is too low, so the next check asks for its identity even if it refuses Status. etcd's
+ * proxy can move to a new cluster without telling. */
 void endpoint_suspect(struct endpoint *e);
 /* For a call that has asked for the incarnation, at its response headers: whether that is another than
  * the pinned one, as when `e` is a proxy that has followed a restore. `e` then connects anew. */

@@ -159,12 +159,10 @@ void members_follow_host(struct members *m, uint64_t cluster_id, struct incarnat
         pin_incarnation(m, incarnation, why);
 }
 
-/* A URL that leads to a member of 0.3.0 may also lead to upgraded ones. */
 static bool serves_without_marks(const struct endpoint *e)
 {
     return endpoint_is_usable(e) && e->checked >= FITNESS_LOW_ON_SPACE &&
-           !marks_are_known(&e->identity.incarnation.marks) &&
-           !(e->identity.incarnation.is_known && endpoint_is_shared(e));
+           !marks_are_known(&e->identity.incarnation.marks);
 }
 
 static bool all_serve_without_marks(const struct members *m)
@@ -175,8 +173,8 @@ static bool all_serve_without_marks(const struct members *m)
     return members_is_led(m);
 }
 
-/* A cluster of 0.3.0 gets its marks in an upgrade, and a new one with its first leader. One that has
- * returned to etcd gets others in its next migration. */
+/* A cluster gets its marks with its first leader. One that has returned to etcd gets others in its
+ * next migration. */
 void members_learn_marks(struct members *m)
 {
     if (marks_are_known(&m->pin.incarnation.marks) && all_serve_without_marks(m)) {

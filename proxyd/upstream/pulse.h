@@ -1,8 +1,7 @@
 /*
  * Asks a member five times per election timeout whether proxies should use it, and notices when it
  * falls silent. The member responds from memory, so a slow disk or a slow quorum delays nothing here.
- * etcd and releases up to 0.2.0 do not know the question, and are asked only once, unless the pulse
- * is the only check.
+ * etcd does not know the question, and is asked only once, unless the pulse is the only check.
  */
 #ifndef CONCLAVE_PROXYD_PULSE_H
 #define CONCLAVE_PROXYD_PULSE_H

@@ -129,7 +129,7 @@ Test(proxy_upstream, only_an_outage_moves_to_another_incarnation)
     cr_expect(pin_choose_incarnation(&pin, &ballot).number == 7, "a rescue");
     votes[1].has_leader = true;
     cr_expect(pin_choose_incarnation(&pin, &ballot).number == 0, "its own has a leader");
-    cr_expect(pin_admits(&pin, &(struct identity){.cluster_id = OLD}), "an earlier release");
+    cr_expect(pin_admits(&pin, &(struct identity){.cluster_id = OLD}), "a member of etcd");
 }
 
 Test(proxy_upstream, an_outage_does_not_lead_back_to_a_former_incarnation)

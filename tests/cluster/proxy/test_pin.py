@@ -8,7 +8,7 @@ import shutil
 from tests.cluster.shared.proxy import ask
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
 from tests.cluster.shared.snapshots import restore, save
-from tests.lib import Cluster, expect, options, released_build, until
+from tests.lib import Cluster, expect, options, until
 from tests.lib.cluster import Member
 from tests.lib.harness import Target
 from tests.parity.proxies import Proxy
@@ -71,28 +71,6 @@ def test_configured_url_after_all_members_were_replaced() -> None:
         paused.thaw()
         for proxy in stopped, paused:
             until(f"{proxy} finds {successor}", lambda p=proxy: has(p, "replaced"), pause_s=0.2)
-
-
-@options(not_on_etcd=NOT_ETCD, needs=["install", "released:0.3.0"])
-def test_marks_come_with_an_upgrade() -> None:
-    with Cluster(2) as cluster:
-        for member in cluster.members:
-            member.target = Target("conclave", released_build("0.3.0"))
-        upgraded, old = cluster.start().members
-        proxy = cluster.add_proxy(QUICK)
-        write(proxy, "old")
-        upgraded.stop()
-        upgraded.target = cluster.target
-        upgraded.start()
-        proxy.wait_metric("conclave_proxyd_endpoints_available", 2)
-        until("it pins the marks", lambda: '"Marks"' in pathlib.Path(proxy.data_dir, "proxy/cluster").read_text(encoding="ascii"))
-        write(proxy, "mixed")
-        proxy.expect_metric_at_most("conclave_proxyd_restores_total", 0)
-        proxy.stop()
-        wipe(old, upgraded)
-        old.target = cluster.target
-        cluster.start()
-        expect_refusal(proxy, old)
 
 
 @options(not_on_etcd=NOT_ETCD)
