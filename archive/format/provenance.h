@@ -17,7 +17,7 @@ struct processes {
     size_t count;
 };
 
-/* Zero if an archiver or a member of release 0.3.0 has had a part in it. */
+/* Zero in the objects of release 0.3.0. */
 struct provenance {
     struct processes processes; /* The first is the writer's. */
     uint64_t index;             /* The Raft entries up to this one have made the revision. */

@@ -6,7 +6,7 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    WRITES_MAX = 32, /* more periods than a member of 0.3.0 waits before it takes over */
+    WRITES_MAX = 32, /* of one key, far below the limits that buckets set on versions */
     READS_MAX = 8,   /* between two listings, which cost ten times as much */
     REMOVED_MAX = 4, /* objects at one move, since those at the limit stay for long */
 };
@@ -88,7 +88,7 @@ static json_t *read_keys(struct series *s, struct store *store, struct io_error 
 {
     json_auto_t *plain = NULL, *numbered = NULL;
 
-    /* In this order, so that a write in between does not look like one of 0.3.0. */
+    /* In this order, so that a write in between does not seem to supersede the numbered object. */
     if (layout_get_json(store, s->name.text, &plain, e) == 0)
         s->plain = digest_of(plain);
     else if (layout_is_absent(e))
@@ -156,12 +156,8 @@ static int write_key(struct series *s, struct store *store, json_t *content, str
     return layout_put_json(store, key_of(s, s->number, "json").text, json_incref(content), e);
 }
 
-/* Once members of 0.3.0 have had the time to continue from NAME.json, it is retired, so that a restore
- * with that release does not rely on it. This release needs neither that nor the deletions. */
 static int move_on(struct series *s, struct store *store, json_t *content, struct io_error *e)
 {
-    bool retires =
-        s->number != 0 && s->writes >= WRITES_MAX && !s->is_superseded && s->plain != PLAIN_RETIRED;
     struct io_error ignored;
     struct listing l;
 
@@ -177,8 +173,6 @@ static int move_on(struct series *s, struct store *store, json_t *content, struc
     s->has_failed = false;
     for (size_t i = 0; i < MIN(l.count, (size_t)REMOVED_MAX); i++)
         store_delete(store, l.newest[i].text, &ignored);
-    if (retires)
-        layout_put_json(store, s->name.text, json_pack("{sb}", "moved", true), &ignored);
     return 0;
 }
 

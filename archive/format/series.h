@@ -6,8 +6,8 @@
  * A key at the limit cannot even be deleted, so outdated content may stay. It must never count again
  * when one object is lost, which is why NAME/NUMBER.mark repeats the number.
  *
- * Release 0.3.0 knows only NAME.json. A numbered object names the content that it found there, and
- * counts only while that is unchanged. So the last writer wins, as with a single key.
+ * A numbered object names the content that it found in NAME.json, and counts only while that is
+ * unchanged, or is {"moved": true} as 0.4.0 leaves it. So the last writer wins, as with a single key.
  */
 #ifndef CONCLAVE_ARCHIVE_FORMAT_SERIES_H
 #define CONCLAVE_ARCHIVE_FORMAT_SERIES_H

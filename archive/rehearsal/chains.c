@@ -174,8 +174,8 @@ void rehearsal_judge_chains(struct rehearsal *x)
     drop_unencrypted(x);
     f->is_broken = !has_newest(x);
     keep_proven(t);
-    /* A backup also writes the timeline's WALs again. An uploader of release 0.3.0 records no leases
-     * and writes no receipts, so none helps against that. */
+    /* A backup also writes the timeline's WALs again. A head without leases is absent or of 0.3.0,
+     * whose objects have no receipts, so their lack asks for no backup. */
     if (f->is_broken || t->wal_count == 0 || f->newest_backup <= x->unjoined ||
         (t->head.leases.index != 0 && !is_whole(x, newest)))
         f->mends = x->previous.mends +

@@ -67,8 +67,7 @@ void *member_call(struct member *m, const struct etcd_method *method,
     ProtobufCMessage *response = NULL;
 
     if (grpc_channel_unary(m->channel, method, request, MEMBER_TIMEOUT_NS, &response, &error) != 0)
-        io_fail(e, error.code == GRPC_UNIMPLEMENTED ? IO_NOT_FOUND : IO_TRANSIENT,
-                "the member at %s: %s", m->endpoint, error.message);
+        io_fail(e, IO_TRANSIENT, "the member at %s: %s", m->endpoint, error.message);
     return response;
 }
 
@@ -99,7 +98,7 @@ int member_times_of(struct member *m, int64_t revision, struct revision_times *r
     *ret = (struct revision_times){0};
     response = member_call(m, &etcd_method_times, &request.base, &e);
     if (response == NULL || response->n_times_ms != 1)
-        return response == NULL && e.code == IO_TRANSIENT ? -1 : 0;
+        return response == NULL ? -1 : 0;
     ret->earliest_ms = MAX(response->earliest_ms, 0);
     ret->latest_ms = MAX(response->times_ms[0], 0);
     ret->clock_count = MIN(response->n_clocks_ms, ARRAY_LEN(ret->clocks_ms));
@@ -167,9 +166,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
         }
     }
     if (o->cluster_id == 0 || o->wal == 0)
-        return io_fail(e, IO_TRANSIENT,
-                       "the member at %s has no cluster yet, or runs an earlier release",
-                       m->endpoint);
+        return io_fail(e, IO_TRANSIENT, "the member at %s has no cluster yet", m->endpoint);
     return 0;
 }
 
@@ -197,17 +194,17 @@ int64_t member_current_revision(struct member *m)
     return read_revision(m, false, &o, &ignored) == 0 ? o.revision : 0;
 }
 
-/* Returns a time that has passed, or 0. A member of an earlier release does not know the cluster's. */
+/* Returns a time of the cluster that has passed, or 0. */
 static int64_t read_clock(struct member *m)
 {
     Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
     int64_t asked_ms = (int64_t)clock_monotonic_ms();
-    struct io_error e = {0};
+    struct io_error ignored;
     CLEANUP(member_free_response) Conclavepb__TimesResponse *response =
-        member_call(m, &etcd_method_times, &request.base, &e);
+        member_call(m, &etcd_method_times, &request.base, &ignored);
 
     if (response == NULL || response->now_ms == 0)
-        return m->has_clock || e.code == IO_TRANSIENT ? 0 : clock_unix_ns() / 1000000;
+        return 0;
     m->has_clock = true;
     m->clock_offset_ms = response->now_ms - asked_ms;
     return response->now_ms;
@@ -298,7 +295,7 @@ int member_observe(struct member *m, struct io_error *e)
     m->seen = o;
     if (o.is_current && m->first_revision == 0)
         m->first_revision = o.revision;
-    if (o.is_current && m->has_clock)
+    if (o.is_current)
         follow_clock(m, began_ms);
     return 0;
 }

@@ -60,9 +60,7 @@ static struct feed_state read_from(struct site *s, const struct head *first)
 
 bool continuity_is_foreign(const struct site *s, const struct provenance *p)
 {
-    /* A member of release 0.3.0 does not tell its process. */
-    return provenance_is_known(p) && s->member.seen.generation != 0 &&
-           !observation_descends_from(&s->member.seen, p);
+    return provenance_is_known(p) && !observation_descends_from(&s->member.seen, p);
 }
 
 static bool is_suspect(const struct site *s)
@@ -104,7 +102,7 @@ static bool take_time(void *ret_ms, const struct store_object *o)
     return false;
 }
 
-/* Release 0.3.0 records neither a provenance nor the revision's time. Its head's time is too early if
+/* A head of 0.3.0 has neither a provenance nor the revision's time. Its own time is too early if
  * the member was gone at the upload, so the time at which the head was stored must speak against it too. */
 static enum verdict compare_earlier_head(struct site *s, const struct head *head)
 {
@@ -600,7 +598,7 @@ int continuity_step(struct site *s, struct io_error *e)
     struct head last;
     enum verdict verdict;
 
-    if (!o->is_current || o->generation == 0 || (clock_monotonic_ms() < c->due_ms && !has_news) ||
+    if (!o->is_current || (clock_monotonic_ms() < c->due_ms && !has_news) ||
         timeline_newest_backup(&s->timeline) == NULL)
         return 0;
     verdict = judge(s, &last, e);

@@ -54,7 +54,7 @@ struct lease_feed {
     struct grpc_rpc *call;
     int64_t asked_ms;
     struct loop_timer *timer;
-    bool is_running, is_wanted, has_no_journal;
+    bool is_running, is_wanted;
     struct io_error error;
 };
 
@@ -233,7 +233,6 @@ static void on_page(void *user, struct bytes message)
         commit(f, &p);
     }
     f->cursor.revision = MAX(f->cursor.revision, p.end.revision);
-    f->has_no_journal = false;
     r->is_over = true;
 }
 
@@ -244,9 +243,7 @@ static void on_done(void *user, int code, const char *message)
     struct lease_feed *f = user;
 
     f->call = NULL;
-    if (code == GRPC_UNIMPLEMENTED)
-        f->has_no_journal = f->round.is_over = true;
-    else if (code != 0)
+    if (code != 0)
         io_fail(&f->error, IO_TRANSIENT, "%s", message);
     if (f->error.code == IO_OK && !f->round.is_over) {
         ask(f);
@@ -292,8 +289,7 @@ static void poll_if_wanted(void *user)
 {
     struct lease_feed *f = user;
 
-    if (f->is_wanted && f->is_running && !f->has_no_journal && f->call == NULL &&
-        f->pending.len < 2 * (size_t)FULL_BYTES)
+    if (f->is_wanted && f->is_running && f->call == NULL && f->pending.len < 2 * (size_t)FULL_BYTES)
         begin_round(f);
 }
 
@@ -349,8 +345,6 @@ struct lease_feed_state lease_feed_state(const struct lease_feed *f)
     struct pb_reader r = pb_reader(buf_bytes(&f->pending));
     struct lease_change first = {.revision = f->cursor.revision};
 
-    if (f->has_no_journal)
-        return (struct lease_feed_state){.cursor.revision = INT64_MAX, .is_up_to_date = true};
     lease_log_next(&r, &first);
     return (struct lease_feed_state){
         .cursor = f->cursor,

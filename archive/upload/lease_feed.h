@@ -10,11 +10,9 @@
 struct lease_feed;
 
 struct lease_feed_state {
-    /* After the changes that were read. If the member's release has no journal, its index is 0, and
-     * its revision holds back no segment. */
-    struct lease_cursor cursor;
-    uint64_t read_index; /* No change follows the cursor up to this entry. */
-    uint64_t leader;     /* the last other process that had led the member then; 0: unknown */
+    struct lease_cursor cursor; /* after the changes that were read */
+    uint64_t read_index;        /* No change follows the cursor up to this entry. */
+    uint64_t leader; /* the last other process that had led the member then; 0: unknown */
     struct lease_object
         object;           /* of the changes that await their upload; without a name and a WAL */
     struct bytes changes; /* those, for lease_log_make; valid until the loop runs */

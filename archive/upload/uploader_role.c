@@ -13,8 +13,7 @@ enum {
 
 static bool head_lacks(const struct uploader_facts *f, struct uploader_position wanted)
 {
-    return f->head.revision < wanted.revision ||
-           (f->head.lease_index != 0 && f->head.lease_index < wanted.lease_index);
+    return f->head.revision < wanted.revision || f->head.lease_index < wanted.lease_index;
 }
 
 struct uploader_state uploader_track(struct uploader_state state,

@@ -28,7 +28,7 @@ enum uploader_role { UPLOADER_STANDBY, UPLOADER_UPLOADING, UPLOADER_DISPLACED };
 /* How far a member or the head has come. */
 struct uploader_position {
     int64_t revision;     /* 0 in a head: there is no head yet */
-    uint64_t lease_index; /* 0 in a head: its uploader is of release 0.3.0, and records no leases */
+    uint64_t lease_index; /* 0 in a head: it has no leases yet */
 };
 
 /* What a member remembers between steps. Zeroed for each timeline. */

@@ -12,7 +12,7 @@ import tempfile
 import time
 
 from tests.cluster.shared import snapshots
-from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until, wire
+from tests.lib import Cluster, expect, options, pb, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, altered, archive, at, back_up, granted_ttl, hash_at, new_key, now_ms, put, read,
@@ -749,28 +749,6 @@ def test_restarts_after_v2_changes_leave_no_fence(case):
         archiver = site.archiver(second).start()
         until("the archiver handles signals", archiver.status)
         expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
-
-
-@options(needs=["install", "released:0.3.0"])
-def test_the_upgrade_of_an_idle_cluster_leaves_no_fence():
-    with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster:
-        (member,), earlier = cluster.members, released_build("0.3.0")
-        member.target = Target("conclave", earlier)
-        with Site(cluster.start(), keep=1) as site:
-            site.check(member)
-            add_role(member, "role")
-            set_v2_key(member, "key")
-            archiver = site.archiver(member)
-            program, archiver.program = archiver.program, f"{earlier}/libexec/conclave/conclave-archive"
-            archiver.start()
-            await_first_backup(site)
-            archiver.stop()
-            member.stop()
-            member.target, archiver.program = cluster.target, program
-            cluster.start()
-            os.remove(f"{archiver.state}/status.json")
-            archiver.start().wait("the archiver uploads", lambda status: status["is_uploader"])
-            expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
 
 
 @options(cases={"roles": (add_role, False, False), "v2-keys": (set_v2_key, True, False), "partial": (add_role, False, True)})

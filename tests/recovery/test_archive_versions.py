@@ -6,9 +6,9 @@ import re
 import shutil
 import signal
 
-from tests.lib import Cluster, expect, options, released_build, throughout, until
+from tests.lib import expect, options, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import ARCHIVE, PERIOD_S, Site, back_up, now_ms, put, running
+from tests.recovery.archiving import back_up, now_ms, put, running
 from tests.recovery.reverting import compact, insist
 
 WRITES_MAX, SHORT_PERIOD_S = 32, 0.05
@@ -16,10 +16,6 @@ WRITES_MAX, SHORT_PERIOD_S = 32, 0.05
 
 def keys(bucket, pattern):
     return [key for key in bucket.keys() if re.search(pattern, key)]
-
-
-def is_retired(bucket, name):
-    return any(b"moved" in bucket.objects[key] for key in keys(bucket, rf"/{name}\.json"))
 
 
 def hurry(archiver):
@@ -46,7 +42,7 @@ def test_no_key_gathers_versions(name):
         def has_moved_twice():
             put(client, "key")
             expect("the versions are bounded", max(map(len, list(bucket.versions.values()))) <= WRITES_MAX + 2)
-            return is_retired(bucket, name) and is_retired(bucket, "claim")
+            return all(len({key for key in list(bucket.versions) if re.search(rf"/{n}/.*json", key)}) > 1 for n in (name, "claim"))
         hurry(archiver)
         bucket.inject("hang", r"^PUT .*\.db\.zst$")
         archiver.proc.send_signal(signal.SIGUSR1)
@@ -97,30 +93,19 @@ def test_every_key_is_at_the_limit():
         expect("a lost head is replaced", site.fetch()["revision"], last)
 
 
-@options(needs=["install", "released:0.3.0"])
-def test_beside_an_earlier_release():
-    with Bucket(versioned=True, page_size=1000) as bucket, Cluster(2) as cluster, Site(cluster.start(), bucket) as site, cluster.client() as client:
-        site.check(cluster.members[0])
-        new, old = map(site.archiver, cluster.members)
-        old.program = f"{released_build('0.3.0')}/libexec/conclave/conclave-archive"
-        hurry(new)
-        until("head.json is retired", lambda: put(client, "key") and is_retired(bucket, "head"), 60)
-        new.stop()
-        new.period_s = 5 * PERIOD_S
-        new.start().reach(put(client, "key"))
-        old.start()
-        new.wait("it leaves the archive to the earlier release", lambda s: put(client, "key") and not s["is_uploader"])
-        new.reach(last := put(client, "key"))
-        expect("the newest state", site.fetch()["revision"], last)
-        throughout("it stays so", lambda: put(client, "key") and not new.status()["is_uploader"], 2 * new.period_s)
-        (head,) = keys(bucket, r"/head\.json")
-        bucket.max_versions = len(bucket.versions[head])
-        old.wait("the earlier release is at the limit", lambda s: "MaxVersions" in s["error"])
-        new.reach(put(client, "key"))
-        old.program = ARCHIVE
-        hurry(old)
-        old.reach(last := put(client, "key"), now_ms())
-        expect("after the upgrade", (site.fetch()["revision"], len(site.timelines())), (last, 1))
+def test_the_plain_head_of_an_earlier_release_is_read():
+    """0.4.0 has emptied head.json after a move, and 0.3.0 has written only there."""
+    with Bucket(versioned=True, page_size=1000) as bucket, running(bucket) as (site, archiver, client):
+        hurry(archiver)
+        until("the head moves", lambda: put(client, "key") and keys(bucket, r"/head/.*json"), 60)
+        archiver.reach(last := put(client, "key"))
+        archiver.stop()
+        numbered = keys(bucket, r"/head/.*json")[-1]
+        plain, head = numbered.partition("/head/")[0] + "/head.json", json.loads(bucket.objects[numbered])
+        bucket.write(plain, b'{"moved": true}')
+        expect("the numbered head counts", site.fetch()["revision"], last)
+        bucket.write(plain, json.dumps(head | {"revision": last + 1}).encode())
+        site.refusal()  # The segments end before this head.
 
 
 @options(cases={"head": r"head\.json", "segments": r"\.seg"})

@@ -26,11 +26,11 @@ OWNER, GROUP = 4242, 4343
 
 
 @contextmanager
-def sample(bucket=None):
-    """A location that 0.3.0 wrote, with its keys at three revisions. Never make it again."""
+def sample(bucket=None, release="0.3.0"):
+    """A location that the release wrote, with its keys at three revisions. Never make it again."""
     with tempfile.TemporaryDirectory() as name:
         top = Path(name)
-        subprocess.run(["tar", "-xof", Path(__file__).with_name("archive-0.3.0.tar.xz"), "-C", top], check=True)
+        subprocess.run(["tar", "-xof", Path(__file__).with_name(f"archive-{release}.tar.xz"), "-C", top], check=True)
         for path in top.glob("location/**/*"):
             if bucket and path.is_file():
                 bucket.write(f"prod/{path.relative_to(top / 'location')}", path.read_bytes())
@@ -69,8 +69,9 @@ def expect_noted_keys(top, name, client):
              kv["version"], float(kv.get("lease", 0))) for kv in json.loads((top / f"keys-{name}.json").read_text())])
 
 
-def test_a_location_of_030_is_restored_and_continued():
-    with Bucket(unsorted=True, empty_pages=True, slash_only=True, object_lock=True) as bucket, sample(bucket) as top:
+@options(cases=["0.3.0", "0.4.0"])
+def test_a_stored_location_is_restored_and_continued(case):
+    with Bucket(unsorted=True, empty_pages=True, slash_only=True, object_lock=True) as bucket, sample(bucket, case) as top:
         for revision in (20, 45):
             fetch(top, top / "location", "--to", revision)
             with restored(top / "file.db") as cluster, cluster.client() as client:

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from tests.lib import Cluster, Target, expect, expect_in, options, released_build, throughout, until
+from tests.lib import Cluster, expect, expect_in, throughout, until
 from tests.lib.cluster import Member
 from tests.parity.agreement import DEACTIVATE, OBSTACLE, snapshot, vote
 from tests.recovery.revision_times import set_clock
@@ -112,42 +112,6 @@ def test_mark_outlives_the_member_with_the_settings() -> None:
         for number, value in ((OFF, 0), (INFERRED, 0), (2**64 - 1, 0), (ON, 1), (0, 1), (4, 1)):
             vote(third, DEACTIVATE, OBSTACLE, number)
             await_mark(cluster, value)
-
-
-@options(needs=["install", "released:0.3.0"])
-def test_upgraded_member_learns_the_mark() -> None:
-    with Cluster(3) as cluster:
-        new, _, old = cluster.members
-        cluster.start()
-        for number, value in ((ON, 1), (OFF, 0)):
-            old.stop()
-            old.target = Target("conclave", released_build("0.3.0"))
-            old.start()
-            cluster.move_leader(new)
-            vote(new, DEACTIVATE, OBSTACLE, number)
-            cluster.settle()
-            await_problems(old)
-            old.stop()
-            old.target = cluster.target
-            old.start()
-            await_mark(cluster, value)
-        for member in cluster.members:
-            member.expect_not_logged("differ")
-
-
-@options(needs=["install", "released:0.2.0"])
-def test_mark_is_disarmed_after_a_downgrade() -> None:
-    with Cluster(2) as cluster:
-        cluster.start()
-        vote(cluster.members[0], DEACTIVATE, OBSTACLE, OFF)
-        cluster.settle()
-        for member in cluster.members:
-            member.stop()
-            member.target = Target("conclave", released_build("0.2.0"))
-            member.start()
-            subprocess.run([f"{released_build('0.2.0')}/bin/conclavectl", "--endpoints", member.address, "--command-timeout=30s",
-                            "alarm", "disarm"], check=True)
-            until(f"{member} is healthy", lambda m=member: m.http("/health")[0] == 200)
 
 
 def test_reports_of_the_members_are_combined() -> None:

@@ -8,7 +8,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.lib import Cluster, expect, options, pb, released_build, until
+from tests.lib import Cluster, expect, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.recovery.archiving import Site, altered, archive, back_up, grant, new_key, now_ms, put, rehearsed, running, way_to
 from tests.recovery.test_admin import host
@@ -190,22 +190,6 @@ def test_retention_with_the_settings_of_another_member_is_no_loss():
         expect("the report after a lower setting", rehearsed(archiver)["damage"], "")
         revision = delete_backup(site, 0)
         archiver.wait("the lower setting explains no more", lambda s: f"of them at revision {revision}" in s["damage"])
-
-
-@options(needs=["install", "released:0.3.0"])
-def test_retention_by_an_earlier_release_is_no_loss():
-    with running(keep=5) as (site, archiver, client):
-        back_up_times(site, archiver, client, 2)
-        archiver.stop()
-        old = site.archiver(archiver.member)
-        old.state, old.program = f"{old.state}-old", f"{released_build('0.3.0')}/libexec/conclave/conclave-archive"
-        site.set(keep=2)
-        old.start().reach(put(client, "key"))
-        back_up_times(site, old, client, 1)
-        old.stop()
-        site.set(keep=5)
-        expect("the backups that remain", len(site.backups()), 2)
-        expect("the report", rehearsed(archiver)["damage"], "")
 
 
 @options(cases={"deleted": False, "pruned": True})

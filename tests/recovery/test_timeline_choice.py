@@ -6,10 +6,9 @@ import random
 import re
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 
-from tests.lib import Cluster, expect, expect_in, hold, options, released_build, until
+from tests.lib import Cluster, expect, expect_in, hold, options, until
 from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, read, rehearsed, restart, running, time_after, way_to
 
 
@@ -113,7 +112,7 @@ def test_losses_do_not_hide_a_clone(seed):
                     expect("the chosen one", site.fetch(None, "--timeline", whole)["timeline"], whole)
 
 
-@options(seeds=[1], long_seeds=[2, 3, 4], needs=["install", "released:0.3.0"])
+@options(seeds=[1], long_seeds=[2, 3, 4])
 def test_losses_do_not_make_a_stranger_the_predecessor(seed):
     rng = random.Random(seed)
     with running() as (site, first, _), running() as (elsewhere, third, client), Cluster(1) as cluster, \
@@ -122,7 +121,7 @@ def test_losses_do_not_make_a_stranger_the_predecessor(seed):
         stranger = third.reach(last := max(put(client, "theirs") for _ in range(3)))["timeline"]
         first.stop()
         third.stop()
-        successor = rehearsed(second := other.archiver(cluster.members[0]))["timeline"]
+        rehearsed(second := other.archiver(cluster.members[0]))
         second.stop()
         shutil.copytree(elsewhere.location, site.location, dirs_exist_ok=True)
         for i, lost in enumerate(losses(site, predecessor, rng)):
@@ -134,9 +133,6 @@ def test_losses_do_not_make_a_stranger_the_predecessor(seed):
             objects = filter(os.path.isfile, site.files(f"{pruned}/*") + site.files(f"{pruned}/*/*"))
             with altered(dict.fromkeys(objects) | {f"{site.location}/timelines/{pruned}/pruned": b"{}"}):
                 expect(f"a fetch without {pruned}", site.run_fetch(None, [], None, None).returncode == 0, is_clear)
-        listed = subprocess.run([f"{released_build('0.3.0')}/libexec/conclave/conclave-archive", "list", site.location, "--json"],
-                                capture_output=True, check=True, timeout=60).stdout
-        expect("what 0.3.0 lists", {t["id"] for t in json.loads(listed)["timelines"]}, {predecessor, stranger, successor})
 
 
 @options(seeds=[1], long_seeds=[2, 3, 4])

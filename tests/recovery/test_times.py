@@ -8,7 +8,7 @@ import struct
 import threading
 import time
 
-from tests.lib import Cluster, Failure, RpcError, Target, error_of, expect, hold, options, pb, released_build, start_together, until
+from tests.lib import Cluster, Failure, RpcError, error_of, expect, hold, options, pb, start_together, until
 from tests.lib.wire.protobuf import msg
 from tests.recovery.reverting import is_compacted
 from tests.recovery.revision_times import HOUR_S, LATE_MS, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
@@ -219,30 +219,6 @@ def test_long_record_reaches_every_member():
         os.remove(f"{other.data_dir}/member/times")
         start_together([other, new])
         until("they come back from there", lambda: knows(other), pause_s=0.1)
-
-
-@options(needs=["install", "released:0.2.0"])
-def test_beside_an_earlier_release():
-    earlier = Target("conclave", released_build("0.2.0"))
-    with Cluster(3) as cluster:
-        old, new, other = cluster.members
-        old.target = earlier
-        model, client = Model(), cluster.start().client(new)
-        cluster.move_leader(old)
-        expect("the old member refuses", error_of(ask, old.client()) is not None)
-        probes = []
-
-        def dates_writes():
-            probes.append(client.put("probe").header.revision)
-            return saved_revisions(new, probes) & saved_revisions(other, probes)
-        until("the followers have kept up for long enough to trust their own times", dates_writes, pause_s=0.2, despite=FileNotFoundError)
-        first = model.put(client)
-        moment = pause_and_note()
-        model.put(client)
-        expect("under the old leader", model.check(new, client, [moment]).revisions, [0])
-        cluster.move_leader(new)
-        expect("under a new leader", model.check(other, other.client(), [moment]).revisions, [first])
-        old.expect_not_logged("malformed")  # It got nothing that it does not know.
 
 
 class Search:

@@ -92,10 +92,9 @@ static bool takes_over(struct test_case c, uint64_t now_ms)
     return action_of(c, now_ms) == UPLOADER_TAKE_OVER;
 }
 
-/* A head without leases is of release 0.3.0, whose uploader must not be replaced for that. */
 static bool is_complete(const struct uploader_facts *f)
 {
-    return f->head.revision == 10 && f->head.lease_index != 19;
+    return f->head.revision == 10 && f->head.lease_index == 20;
 }
 
 Test(standby, leaves_a_working_uploader_alone)
