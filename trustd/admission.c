@@ -52,19 +52,19 @@ int op_join_check(struct trustd *t, struct request *r)
     if (!in->is_valid)
         return trust_fail(&r->error, TRUST_INVALID,
                           "a host needs a role and a name, and unless it is a proxy, an address");
+    if (in->is_too_old)
+        return trust_fail(&r->error, TRUST_INVALID,
+                          "this host runs Conclave 0.3.0 or earlier: upgrade it before it joins");
     if (!pki_is_strong(r->public_key))
         return trust_fail(&r->error, TRUST_INVALID, "the key is too weak for TLS");
     if (is_enrolled_as_asked(t, r) && *in->replace == '\0')
         return 0;
     if (tokens_check(t, r) < 0)
         return -1;
-    /* Certificates of the old role stay valid for this key, so its rights can only grow. Release 0.3.0
-     * and earlier ones send no `former_key`, and would go on with the key of their proxy. */
-    if (own.exists &&
-        (own.role == TRUST_CLIENT || !own.is_live ||
-         (own.role != TRUST_PROXY && in->role == TRUST_PROXY) ||
-         (own.role == TRUST_PROXY && in->role != TRUST_PROXY && !in->sends_former_key) ||
-         (own.was_appointed && !is_enrolled_as_asked(t, r))))
+    /* Certificates of the old role stay valid for this key, so its rights can only grow. */
+    if (own.exists && (own.role == TRUST_CLIENT || !own.is_live ||
+                       (own.role != TRUST_PROXY && in->role == TRUST_PROXY) ||
+                       (own.was_appointed && !is_enrolled_as_asked(t, r))))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "this host is the %s %s%s%s; it has to leave before it joins as another",
                           own.role_name, own.name, *own.address != '\0' ? " at " : "", own.address);

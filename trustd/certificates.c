@@ -238,7 +238,6 @@ bool certificates_rotation_is_active(const struct trustd *t)
     return behind.count == 0 || !has_only_clients(behind) || json_object_size(unused) > 0;
 }
 
-/* Release 0.2.0 ends its chains at a retired authority, so this waits until no member runs it. */
 static void retire_unused(struct trustd *t)
 {
     json_auto_t *unused = chain_unused_authorities(t->registry, time(NULL));
@@ -279,7 +278,7 @@ int certificates_tend_authorities(struct trustd *t, const struct sync_result *sy
     behind = registry_behind(t->registry, time(NULL));
     if (registry_is_rotating(t->registry) && behind.count == 0)
         retire(t);
-    else if (sync->all_use_links && has_only_clients(behind))
+    else if (has_only_clients(behind))
         retire_unused(t);
     return 0;
 }

@@ -57,6 +57,8 @@ static void *visit_run(void *arg)
     trust_call(&peer, v->request.operation, v->request.body, v->request.is_push ? PUSH_MS : PULL_MS,
                &response, &v->error);
     v->response = peer_response_decode(response);
+    if (v->response.is_too_old)
+        trust_fail(&v->error, TRUST_UNREACHABLE, "%s " TRUST_TOO_OLD, v->name);
     return NULL;
 }
 
@@ -386,7 +388,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
 
     *ret = (struct sync_result){.is_confirmed = is_confirmed,
                                 .clocks_agree = true,
-                                .all_use_links = true,
                                 .is_first = heard > 0,
                                 .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
     FOR_EACH_HOST(host, t->registry) {
@@ -397,7 +398,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
             continue;
         v = exchange_find(x, host.id);
         has_new_voter |= v == NULL && json_object_get(silent, host.id) == NULL;
-        ret->all_use_links &= v != NULL && v->is_believed && v->response.uses_links;
         if (v != NULL && v->is_believed) {
             int64_t lead_s = time(NULL) - MAX(v->response.now, (int64_t)0);
 
@@ -419,14 +419,12 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     return has_new_voter;
 }
 
-/* It is stored, because this trustd may restart while that host is down. To assume the old release of every
- * silent voter instead would let removed hosts return to a cluster that has never had that release. */
-static void note_release(struct trustd *t, const char *id, bool lacks_memberships)
+static void warn_if_too_old(struct trustd *t, const struct visit *v)
 {
-    if (registry_lacks_memberships(t->registry, id) == lacks_memberships)
+    if (!v->response.is_too_old || peers_get(&t->peers, v->id)->is_logged_as_too_old)
         return;
-    registry_set_lacks_memberships(t->registry, id, lacks_memberships, time(NULL));
-    t->is_unsaved = true;
+    peers_edit(&t->peers, v->id)->is_logged_as_too_old = true;
+    log_error("%s", v->error.text);
 }
 
 static void remember(struct trustd *t, const struct sync_result *result)
@@ -479,8 +477,7 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     for (struct visit *v = x.visits; v != end_of(&x); v++) {
         if (v->error.code != TRUST_OK)
             json_object_set(silent, v->id, json_true());
-        if (v->is_believed)
-            note_release(t, v->id, !v->response.notes_memberships);
+        warn_if_too_old(t, v);
     }
     has_new_voter = tally(&x, t, args, is_confirmed, silent, ret);
     if (!ret->has_majority)

@@ -166,14 +166,12 @@ void membership_postpone(struct trustd *t, const char *id)
     struct membership_record membership = membership_of(t, id);
     int64_t now = time(NULL);
 
-    registry_put_membership(
-        t->registry,
-        &(struct membership_record){.id = id,
-                                    .member = is_vacant(membership) ? "unknown" : membership.member,
-                                    .is_learner = membership.is_learner,
-                                    .revoke_at =
-                                        now + (keeps_key(t, membership) ? RESUME_S : KEEP_KEY_S)},
-        now);
+    registry_put_membership(t->registry,
+                            &(struct membership_record){.id = id,
+                                                        .member = membership.member,
+                                                        .is_learner = membership.is_learner,
+                                                        .revoke_at = now + RESUME_S},
+                            now);
 }
 
 void membership_end_postponement(struct trustd *t, const char *id)
@@ -182,26 +180,6 @@ void membership_end_postponement(struct trustd *t, const char *id)
 
     if (!has_passed(t, bounded(membership.revoke_at)))
         membership_set_revoke_at(membership, 1, time(NULL));
-}
-
-/* A trustd of release 0.3.0 serves `leave --keep-proxy` and `join --replace` without a record, and may have
- * stopped since. It serves neither for its own host, so the release of `id` is no excuse. Upgraded members
- * refuse `member remove` meanwhile (PROTO_REMOVAL_MIXED_FILE). */
-static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)
-{
-    FOR_EACH_HOST(host, t->registry) {
-        if (registry_lacks_memberships(t->registry, host.id) && strcmp(host.id, id) != 0 &&
-            strcmp(host.id, t->self.key_id) != 0 && cluster_counts(t, host.id))
-            return true;
-    }
-    return false;
-}
-
-/* While the cluster is being secured, `leave --keep-proxy` of release 0.3.0 begins with `member remove`. */
-static bool may_leave_unannounced(const struct trustd *t, const char *id)
-{
-    return registry_lacks_memberships(t->registry, id) &&
-           !registry_settings(t->registry).is_secured;
 }
 
 enum departure membership_departure(const struct trustd *t, const char *id, const char *member,
@@ -213,7 +191,6 @@ enum departure membership_departure(const struct trustd *t, const char *id, cons
     /* The view has no removed learners. */
     bool is_requested = removal == VIEW_REMOVED_ON_REQUEST ||
                         (membership.is_learner && removal == VIEW_NOT_REMOVED);
-    bool knows_requests = !may_have_asked_unrecorded(t, id);
     json_auto_t *voters = cluster_addresses(t);
 
     if (!is_lost(t, id) || strcmp(membership.member, member) != 0)
@@ -228,13 +205,8 @@ enum departure membership_departure(const struct trustd *t, const char *id, cons
     /* A restore gives the only member another ID. */
     if (next != NULL && t->cluster.count == 1)
         return DEPARTURE_RETURNED;
-    /* A trustd of release 0.3.0 adds a removed host again without a token. The time before a
-     * postponed revocation is only for becoming a proxy. */
     if (next != NULL)
-        return is_requested && (knows_requests || membership.revoke_at != 0) &&
-                       !rejoins(t, membership)
-                   ? DEPARTURE_FINAL
-                   : DEPARTURE_RETURNED;
+        return is_requested && !rejoins(t, membership) ? DEPARTURE_FINAL : DEPARTURE_RETURNED;
     if (rejoins(t, membership))
         return DEPARTURE_REJOINS;
     if (membership.revoke_at != 0)
@@ -244,5 +216,5 @@ enum departure membership_departure(const struct trustd *t, const char *id, cons
     /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
     if (!is_requested && json_object_size(voters) < 2)
         return DEPARTURE_NONE;
-    return knows_requests && !may_leave_unannounced(t, id) ? DEPARTURE_FINAL : DEPARTURE_UNKNOWN;
+    return DEPARTURE_FINAL;
 }

@@ -51,8 +51,7 @@ struct peer_response peer_response_decode(json_t *json)
         .now = field_number(json, "now"),
         .dismissals = field_number(json, "dismissals"),
         .is_dismissed = field_flag(json, "dismissed"),
-        .uses_links = field_flag(json, "links"),
-        .notes_memberships = field_flag(json, "seats"),
+        .is_too_old = json_object_get(json, "now") != NULL && !field_flag(json, "seats"),
         .tells_split = json_object_get(json, "split") != NULL,
         .is_split = field_flag(json, "split"),
     };

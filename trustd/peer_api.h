@@ -24,12 +24,11 @@ struct peer_response {
     json_t *json;          /* owns the other values; NULL: there was no response */
     json_t *registry;      /* NULL if the responder's copy equals the one that the digest names */
     const json_t *revoked; /* with TRUST_REMOVED: an array of key IDs */
-    json_t *quiet_ms; /* of a roll call: {KEY ID: time since its last refresh}; NULL from 0.3.0 */
+    json_t *quiet_ms;      /* of a roll call: {KEY ID: time since its last refresh} */
     int64_t now;
     int64_t dismissals; /* of this host */
     bool is_dismissed;
-    bool uses_links;        /* false from release 0.2.0 */
-    bool notes_memberships; /* false from release 0.3.0 and earlier ones */
+    bool is_too_old; /* a response to `sync` by a release before 0.4.0 */
     bool tells_split, is_split;
 };
 

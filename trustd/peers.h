@@ -53,6 +53,9 @@ struct peer_observation {
     /* certificates.c */
     uint64_t unknown_ca_since_ms; /* It shows a certificate of a CA that the registry lacks. */
 
+    /* exchange.c */
+    bool is_logged_as_too_old;
+
     /* introductions.c */
     struct introduction *introduction; /* owned; NULL: none */
     uint64_t introduction_until_ms;

@@ -364,13 +364,6 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
     case DEPARTURE_LEAVES:
         dismiss(t, id, host.was_appointed);
         membership_postpone(t, id);
-        break;
-    case DEPARTURE_UNKNOWN:
-        log_warn("cannot tell whether %s is leaving with its proxy, so its key is revoked only in "
-                 "two minutes",
-                 host.name);
-        dismiss(t, id, true);
-        membership_postpone(t, id);
     }
     t->is_unsaved = true;
     return 0;

@@ -1,4 +1,4 @@
-/* Decodes the requests that trustd serves. Their keys are the wire format, which all releases share. */
+/* Decodes the requests that trustd serves. Their keys are the wire format, which release 0.4.0 shares. */
 #include "trustd/requests.h"
 
 #include "trustd/trustd.h"
@@ -52,7 +52,7 @@ void requests_decode_join(json_t *body, union request_fields *ret)
     in->address = field_text(body, "address");
     in->replace = field_text(body, "replace");
     in->former_key = field_text(body, "former_key");
-    in->sends_former_key = json_object_get(body, "former_key") != NULL;
+    in->is_too_old = json_object_get(body, "former_key") == NULL;
     in->role_name = field_text(body, "role");
     in->role = trust_role_of(in->role_name);
     in->needs_secured = field_flag(body, "needs_secured");

@@ -2,7 +2,7 @@
  * The requests that trustd serves, each decoded once when it arrives.
  *
  * Strings and JSON values are borrowed from the request's body, which nothing changes, so they stay valid
- * across waits. A field that is missing or has another type reads as "", 0 or false, as in every release.
+ * across waits. A field that is missing or has another type reads as "", 0 or false.
  *
  * A decoder runs before the caller is authorized. So it only notes whether the fields are valid, and the
  * operation reports that: a removed caller has to hear of its removal, whatever it has sent.
@@ -25,7 +25,7 @@ struct bundle_request {
 struct request_options {
     struct bundle_request bundle;
     const char *at; /* the address that the caller believes it has; NULL: it does not say */
-    /* `check_absent` is true, or it is false. Earlier releases send neither. */
+    /* `check_absent` is true, or it is false. Without it, only Raft's leader checks. */
     bool checks_absent, ignores_absent;
     bool took_over; /* The caller has declared this host lost. */
 };
@@ -42,7 +42,7 @@ struct join_request {
     const char *former_key; /* the key ID that the caller has had as a proxy, or "" */
     const char *role_name;
     enum trust_role role;
-    bool sends_former_key; /* Release 0.3.0 and earlier ones do not. */
+    bool is_too_old; /* The caller runs a release before 0.4.0. */
     bool needs_secured;
     bool is_valid;
 };

@@ -1,4 +1,4 @@
-/* Encodes trustd's responses. Their keys are the wire format, which all releases share. */
+/* Encodes trustd's responses. Their keys are the wire format, which release 0.4.0 shares. */
 #include "trustd/responses.h"
 
 static void add_flag(json_t *out, const char *name, bool value)
@@ -134,6 +134,7 @@ void respond_locate(json_t *out, const struct locate_response *locate)
 void respond_sync(json_t *out, int64_t now, const json_t *registry)
 {
     json_object_set_new(out, "now", json_integer(now));
+    /* A trustd of 0.4.0 takes a peer without these for an older one. */
     add_flag(out, "links", true);
     add_flag(out, "seats", true);
     add_optional_registry(out, registry);

@@ -47,10 +47,8 @@ void roll_call_respond(struct trustd *t, struct request *r)
 }
 
 /* Notes in `heard` when each host last asked a voter that stays. That is not kept, because another roll
- * call may be for one of those voters. *ret_is_whole is false if one of release 0.3.0 has responded,
- * which does not say. Waits. */
-static int collect(struct trustd *t, const char *departing, json_t *heard, bool *ret_is_whole,
-                   struct trust_error *e)
+ * call may be for one of those voters. Waits. */
+static int collect(struct trustd *t, const char *departing, json_t *heard, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
     int64_t asked_ms = now_ms();
@@ -70,13 +68,11 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
         return -1;
     FOR_EACH_PEER(peer, &t->peers)
         json_object_set_new(heard, peer->id, json_integer(peer->refreshed_ms));
-    *ret_is_whole = true;
     for (size_t i = 0; i < x.count; i++) {
         json_t *quiet = x.visits[i].response.quiet_ms;
 
         if (!exchange_was_heard(t, &x.visits[i]))
             continue;
-        *ret_is_whole &= quiet != NULL;
         if (strcmp(x.visits[i].id, departing) == 0)
             continue; /* It is asked only so that it declines. */
         json_object_foreach(quiet, id, value) {
@@ -96,15 +92,13 @@ bool roll_call_is_silent(const struct trustd *t, const char *id, size_t voters)
     return registry_is_silent(t->registry, id, now_ms() - heard_ms, voters, time(NULL));
 }
 
-/* Without all voters' word, only a long silence at this one shows that a host is absent. */
 static size_t list_missing(const struct trustd *t, const json_t *heard, int64_t since_ms,
-                           bool is_whole, struct buf *ret)
+                           struct buf *ret)
 {
-    size_t count = 0, voters = cluster_count_voters(t);
+    size_t count = 0;
 
     FOR_EACH_HOST(host, t->registry) {
-        if (!is_called(host) || field_number(heard, host.id) >= MAX(since_ms, (int64_t)1) ||
-            (!is_whole && !roll_call_is_silent(t, host.id, voters)))
+        if (!is_called(host) || field_number(heard, host.id) >= MAX(since_ms, (int64_t)1))
             continue;
         if (count++ < NAMES_SHOWN)
             buf_appendf(ret, "%s%s", ret->len > 0 ? ", " : "", host.name);
@@ -147,18 +141,17 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     struct roll_call call;
     int64_t since_ms, overdue_ms;
     const char *name;
-    bool is_whole;
 
     /* A member that is out already has all the power that a refusal could keep from it. */
     if (!host.is_ca_host || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
         return 0;
     call = continue_call(t, host);
-    if (collect(t, id, heard, &is_whole, e) < 0)
+    if (collect(t, id, heard, e) < 0)
         return -1;
     /* Raft may go on refusing the removal, so an answer counts for a limited time. */
     overdue_ms = now_ms() - period_ms - LATENESS_MS;
     since_ms = MAX(call.began_ms - (period_ms - WAIT_MS), overdue_ms);
-    if (list_missing(t, heard, since_ms, is_whole, &missing) == 0)
+    if (list_missing(t, heard, since_ms, &missing) == 0)
         return 0;
     name = host_of(t, id).name;
     if (call.waits_since_ms > overdue_ms)
@@ -182,9 +175,8 @@ int roll_call_find(struct trustd *t, const char *id, bool *ret_is_present, struc
     struct roll_call call = continue_call(t, host_of(t, id));
     json_auto_t *heard = json_object();
     int64_t heard_ms;
-    bool is_whole;
 
-    if (collect(t, id, heard, &is_whole, e) < 0)
+    if (collect(t, id, heard, e) < 0)
         return -1;
     heard_ms = field_number(heard, id);
     *ret_is_present = heard_ms > call.waits_since_ms;

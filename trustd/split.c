@@ -39,7 +39,7 @@ static bool has_sent_notice(const struct trustd *t, const struct visit *v)
     return v->response.json == NULL && has_notice(t, v->id);
 }
 
-/* Earlier releases do not say so, but nothing else revokes half of the voters at once. */
+/* A refusal does not say so, but nothing else revokes half of the voters at once. */
 static bool has_taken_over(const struct trustd *t, const struct visit *v)
 {
     const json_t *revoked = v->response.revoked;
@@ -300,7 +300,7 @@ static bool majority_responds(const struct exchange *x, const struct trustd *t, 
     return 2 * responses > members;
 }
 
-/* A member of 0.3.0 tells an unknown host nothing of its quorum. */
+/* A member that denies the caller without taking its declaration tells nothing of its quorum. */
 static bool survives(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
     if (is_denied(v) && !v->response.tells_split)

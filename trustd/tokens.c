@@ -13,8 +13,8 @@
 
 enum { TOKENS_MAX = 10000 };
 
-/* Release 0.3.0 and earlier ones do not record it. The version of an authority is its creation time.
- * Of two that were made concurrently, the one with the higher ID signs. */
+/* A token that 0.3.0 or earlier has stored does not name it. The version of an authority is its creation
+ * time. Of two that were made concurrently, the one with the higher ID signs. */
 static const char *authority_of(const struct trustd *t, struct token_record token)
 {
     const char *found = token.authority;

@@ -174,8 +174,7 @@ struct sync_result {
     bool lacks_responses; /* too few have responded for a majority */
     /* Raft vouches for the caller, and half of the voters were heard, or a majority with the caller. */
     bool has_witnesses;
-    bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */
-    bool is_first;      /* it votes, and no voter that responded has a lower key ID */
+    bool is_first; /* it votes, and no voter that responded has a lower key ID */
     int64_t clock_lead_s;
     char unreached[TRUSTD_NAMES_BYTES];
 };
@@ -320,7 +319,6 @@ enum departure {
     DEPARTURE_NONE,
     DEPARTURE_FINAL,
     DEPARTURE_LEAVES,   /* it is about to give up its key, or to exchange it for a proxy's */
-    DEPARTURE_UNKNOWN,  /* it may have said so to a trustd that does not note it */
     DEPARTURE_REPLACED, /* by a standby, so it becomes one */
     DEPARTURE_REJOINS,  /* it is replacing its own member */
     DEPARTURE_RETURNED, /* it rightly has another member already */

@@ -622,7 +622,7 @@ static char *etcd_version(const struct adoption *a)
     return program != NULL ? adopt_program_version(program, "--version") : TAKE(running);
 }
 
-/* Clients of earlier releases, such as older Patroni, ask for the members before they log in. */
+/* Some clients, such as older Patroni, ask for the members before they log in. */
 static void carry_open_member_list(struct adoption *a, const char *version)
 {
     static const struct {

@@ -47,7 +47,7 @@ bool vote_send(struct vote *v, enum etcd_alarm_action action, enum freeze_row ro
     arena_reset(&v->pool);
     v->rows = etcd_alarms_decode(&v->pool, response);
     if (!vote_has_any(v, FREEZE_STATE))
-        trust_fail(&v->error, TRUST_FAILED, "it runs an earlier release, so restart it first");
+        trust_fail(&v->error, TRUST_FAILED, "its response lacks the state of the return");
     return vote_has_any(v, FREEZE_STATE);
 }
 

@@ -31,10 +31,6 @@ static int create(const struct ctl_args *args)
                       &response) < 0)
         return -1;
     made = token_info_decode(&pool, response);
-    /* Nobody has seen its secret, so the token admits nobody. */
-    if (made.uses != uses)
-        return admin_fail("the member that responded runs an earlier release, which cannot limit "
-                          "the uses of a token. Upgrade the members first");
     admin_changed(true);
     hosts = uses == 0 ? xstrdup("any number of hosts")
                       : xasprintf("%" PRId64 " host%s", uses, uses == 1 ? "" : "s");

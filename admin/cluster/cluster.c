@@ -168,8 +168,7 @@ void cluster_warn_unreached(const json_t *response, bool is_revocation)
     if (*names != '\0' && is_revocation)
         admin_warn(
             "no response from %s on the trust port, so the revocation may not be there yet. A member refuses the key "
-            "as soon as it is in contact with the leader; one of release 0.2.0 accepts "
-            "it until that port responds",
+            "as soon as it is in contact with the leader",
             names);
     else if (*names != '\0')
         admin_warn("no response from %s on the trust port; a member learns of the change when that "

@@ -269,8 +269,7 @@ json_t *remove_client_encode(const char *name)
 struct revocation revocation_decode(struct arena *pool, const json_t *response)
 {
     return (struct revocation){.is_rotating = field_flag(response, "rotating"),
-                               .revoked_token = decode_text(pool, response, "revoked_token"),
-                               .valid_token = decode_text(pool, response, "token")};
+                               .revoked_token = decode_text(pool, response, "revoked_token")};
 }
 
 json_t *take_over_encode(const struct texts *expelled)

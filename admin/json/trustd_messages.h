@@ -51,7 +51,7 @@ struct ca_summary {
 #define REMOVAL_FIELD "incomplete_removal"
 
 enum removal_state {
-    REMOVAL_UNKNOWN, /* No member has responded, or the responder runs 0.3.0 or an earlier release. */
+    REMOVAL_UNKNOWN, /* No member has responded. */
     REMOVAL_COMPLETE,
     REMOVAL_INCOMPLETE,
 };
@@ -156,7 +156,7 @@ json_t *rotate_finish_encode(bool checks_absent);
 struct revocation {
     bool is_rotating;
     /* The ID of the token with which the host joined, in one of these fields, or "" in both. */
-    const char *revoked_token, *valid_token;
+    const char *revoked_token;
 };
 
 json_t *add_learner_encode(bool replaces, bool checks_absent);

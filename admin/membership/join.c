@@ -306,9 +306,7 @@ static void note_removal(struct join *j, const struct trust_error *e)
         j->replaced = REPLACED_PERHAPS;
 }
 
-/* Returns 1, and reports nothing, if they refuse with the code `expected`. TRUST_OK expects none. */
-static int ask_token_members(struct join *j, const char *dir, const struct trust_enroll_args *args,
-                             enum trust_code expected)
+static int ask_token_members(struct join *j, const char *dir, const struct trust_enroll_args *args)
 {
     struct cluster_wait w = cluster_wait_begin(j->contact_ms);
     bool removes = args->replace != NULL && args->terms == NULL && !replaces_own_member(j);
@@ -317,8 +315,6 @@ static int ask_token_members(struct join *j, const char *dir, const struct trust
     while (trust_enroll(dir, args, &e) < 0) {
         if (removes)
             note_removal(j, &e);
-        if (e.code == expected)
-            return 1;
         /* Only the directory of an abandoned attempt can be of a third cluster. */
         if (e.code == TRUST_FOREIGN && strcmp(dir, j->m.trust_dir) != 0 &&
             trust_forget(dir, &e) == 0)
@@ -331,32 +327,6 @@ static int ask_token_members(struct join *j, const char *dir, const struct trust
     return 0;
 }
 
-/* Members of release 0.3.0 show their settings only to an enrolled host. They enroll this one beside the
- * replaced one, unless it has the same name or address. They cannot check `replace` without acting on it,
- * and undoing the enrollment would not give the token its use back. */
-static int replace_at_earlier_release(struct join *j, const char *dir,
-                                      const struct trust_enroll_args *args)
-{
-    struct trust_enroll_args beside = *args;
-    struct trust_terms terms = {0};
-    int r = 1;
-
-    beside.replace = NULL;
-    if (!j->is_accepted && strcmp(args->replace, args->name) != 0 &&
-        (r = ask_token_members(j, dir, &beside, TRUST_CONFLICT)) < 0)
-        return -1;
-    if (j->is_accepted || r == 0)
-        terms = shared_settings_read_terms(dir);
-    if (shared_settings_check_terms(&j->m, &terms) == 0 &&
-        ask_token_members(j, dir, args, TRUST_OK) == 0)
-        return 0;
-    if (r != 0)
-        return -1;
-    return admin_fail(
-        "members of release 0.3.0 had to enroll this host first, so %s stays enrolled, and counts as one use of the token. To continue, remove the cause and repeat this command with the same token. To give up, or before you use a token for another role, run `conclave remove %s` on a member",
-        args->name, args->name);
-}
-
 /* Enrolling removes the replaced host, so the checks come first. */
 static int check_and_replace(struct join *j, const char *dir, const struct trust_enroll_args *args)
 {
@@ -364,13 +334,9 @@ static int check_and_replace(struct join *j, const char *dir, const struct trust
     struct trust_terms terms = {0};
 
     question.terms = &terms;
-    if (ask_token_members(j, dir, &question, TRUST_OK) < 0)
+    if (ask_token_members(j, dir, &question) < 0)
         return -1;
-    if (!terms.is_known)
-        return replace_at_earlier_release(j, dir, args);
-    return shared_settings_check_terms(&j->m, &terms) < 0
-               ? -1
-               : ask_token_members(j, dir, args, TRUST_OK);
+    return shared_settings_check_terms(&j->m, &terms) < 0 ? -1 : ask_token_members(j, dir, args);
 }
 
 /* Enrolling counts as a use of the token, and reserves the name and the address. */
@@ -382,7 +348,7 @@ static int compare_jwt_key(struct join *j, const char *dir, const struct trust_e
     if (j->has_current_data || !starts_with(managed_auth_token(&j->m), "jwt"))
         return 0;
     question.terms = &terms;
-    return ask_token_members(j, dir, &question, TRUST_OK) < 0
+    return ask_token_members(j, dir, &question) < 0
                ? -1
                : shared_settings_check_jwt_key(&j->m, terms.jwt_key);
 }
@@ -404,7 +370,7 @@ static int enroll(struct join *j, const char *dir)
         return check_and_replace(j, dir, &enroll);
     if (trust_role_serves(j->token.role) && compare_jwt_key(j, dir, &enroll) < 0)
         return -1;
-    return ask_token_members(j, dir, &enroll, TRUST_OK);
+    return ask_token_members(j, dir, &enroll);
 }
 
 /* Only data that the user was asked about moves. Any other is that of a learner which an

@@ -172,8 +172,8 @@ static struct removal await_hosts(struct arena *pool, const struct managed *m,
     }
 }
 
-/* trustd removes the member that it takes for the host's, and one of an earlier release may find
- * none. So success rests on the member list alone. */
+/* trustd removes the member that it takes for the host's, and may find none.
+ * So success rests on the member list alone. */
 static int remove_voter(const struct managed *m, const struct listed *member, bool ignores_absent)
 {
     CLEANUP(local_view_fini) struct local_view now = cluster_view(&m->settings);
@@ -202,20 +202,14 @@ static int report(const char *name, bool is_member, bool had_ca_key, const json_
     bool is_complete = !had_ca_key || removal->state == REMOVAL_COMPLETE;
 
     if (had_ca_key && removal->state == REMOVAL_UNKNOWN)
-        admin_warn(
-            "the members have not said who still trusts %s, which those of release 0.3.0 cannot; see conclave status later.",
-            name);
+        admin_warn("the members have not said who still trusts %s; see conclave status later.",
+                   name);
     removal_warn(removal);
     cluster_warn_unreached(response, true);
     if (*revoked.revoked_token != '\0')
         admin_warn(
             "the token %s, with which %s joined, is revoked too. Further hosts need a new one.",
             revoked.revoked_token, name);
-    /* A trustd of release 0.3.0 or earlier leaves the token valid. */
-    if (*revoked.valid_token != '\0')
-        admin_warn(
-            "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
-            name, revoked.valid_token);
     admin_changed(true);
     return admin_result(json_pack("{sssbsbsbso*so*}", "name", name, "member", is_member, "revoked",
                                   response != NULL, "rotating", revoked.is_rotating, "complete",

@@ -161,23 +161,8 @@ int shared_settings_check_auth_token(const struct managed *m)
     return why != NULL ? admin_fail("%s", why) : 0;
 }
 
-struct trust_terms shared_settings_read_terms(const char *dir)
-{
-    CLEANUP(freep) char *metrics = ask_members(dir);
-    struct trust_error ignored;
-    struct trust_host host;
-    bool is_known = trust_host_read(dir, &host, &ignored) == 0;
-
-    return (struct trust_terms){.is_known = is_known,
-                                .issues_jwts = issues_jwts(metrics),
-                                .client_port = host.client_port,
-                                .peer_port = host.peer_port};
-}
-
 int shared_settings_check_terms(const struct managed *m, const struct trust_terms *terms)
 {
-    if (!terms->is_known)
-        return 0;
     return check_tokens(m, terms->issues_jwts) < 0 ||
                    shared_settings_check_jwt_key(m, terms->jwt_key) < 0
                ? -1

@@ -11,8 +11,6 @@
 int shared_settings_check_auth_token(const struct managed *m);
 /* Reports that this host's JWT key has another fingerprint than `theirs`. NULL or "": unknown. */
 int shared_settings_check_jwt_key(const struct managed *m, const char *theirs);
-/* The cluster's terms as the host that is enrolled in `dir` sees them, without trustd's help. */
-struct trust_terms shared_settings_read_terms(const char *dir);
 /* Reports why this host could not run a member on these terms. */
 int shared_settings_check_terms(const struct managed *m, const struct trust_terms *terms);
 /* Edits the file of a host that is enrolled and configured. Reports a failure. */

@@ -5,7 +5,6 @@
 #include <string.h>
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"
-#include "admin/cluster/probe.h"
 #include "admin/host/address.h"
 #include "admin/host/system.h"
 #include "lib/util/net/url.h"
@@ -132,19 +131,6 @@ static char *join_urls(const struct texts *urls)
     return url_list_join(&list);
 }
 
-/* Only a response proves anything: the member may be restarting, or not take this host's files. */
-static bool is_too_old(const struct secure_host *h, const char *client_urls)
-{
-    static const char sample[] = "\nconclave_version{version=\"";
-    CLEANUP(buf_fini) struct buf body = BUF_INIT;
-    const char *version;
-
-    if (!probe_get(&h->settings, client_urls, "/metrics", &body))
-        return false;
-    version = strstr((const char *)body.data, sample);
-    return version == NULL || strncmp(version + strlen(sample), "0.1.", strlen("0.1.")) == 0;
-}
-
 static int check_member(const struct secure_host *h, const struct etcd_member *member,
                         struct hosts *seen)
 {
@@ -167,8 +153,6 @@ static int check_member(const struct secure_host *h, const struct etcd_member *m
         return admin_fail("all members need the same ports, but %s has %s and %s, and this host "
                           "%u and %u. Move it first (docs/membership.md)",
                           name, clients, peers, h->client_port, h->peer_port);
-    if (is_too_old(h, clients))
-        return admin_fail("the member %s runs a release before 0.2.0: upgrade it first", name);
     return 0;
 }
 

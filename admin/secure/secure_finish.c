@@ -192,7 +192,6 @@ static int decide(const struct secure_host *h, bool yes)
     return cluster_request(h->trust_dir, "finish-securing", NULL, h->timeout_ms, NULL);
 }
 
-/* Release 0.2.0 lacks this metric, but then its URLs are plain. */
 static bool says_securing(const char *metrics)
 {
     return strstr(metrics, "\nconclave_securing 1\n") != NULL;

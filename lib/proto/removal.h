@@ -9,10 +9,6 @@
  * member's name in the configuration entry, which no release reads when it applies a removal. */
 #define PROTO_REMOVAL_IGNORES_ABSENT "ignore-absent"
 
-/* Exists in the trust directory while another member's trustd runs release 0.3.0. A removal through the
- * API would then leave the host's key valid for a while (trustd/membership.c), so gatewayd refuses it. */
-#define PROTO_REMOVAL_MIXED_FILE "mixed-releases"
-
 /* The MemberRemove of trustd and `conclave` at the admin socket. */
 static inline const char *proto_removal_path(bool ignores_absent)
 {

@@ -103,7 +103,7 @@ static void unite(struct tls_trust *t)
 int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf ids = BUF_INIT;
-    int r = read_ids(f->path, f == &t->own ? KEY_LIST_OF_HOST : KEY_LIST_ALONE, &ids, ret_error);
+    int r = read_ids(f->path, f == &t->own ? KEY_LIST_COPIED : KEY_LIST_ALONE, &ids, ret_error);
 
     /* raftd creates this file with its first key, and a cleaner of /tmp may remove it. */
     if (r == -ENOENT && f == &t->relayed) {

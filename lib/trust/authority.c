@@ -352,7 +352,7 @@ int registry_report_client(json_t *registry, const char *id, const char *certifi
                                                                         .anchor = anchor,
                                                                         .issued = facts.issued,
                                                                         .expires = facts.expires});
-    /* Release 0.2.0 knows only these two records of a client. */
+    /* The report that is replaced below is the only record of a certificate that 0.2.0 has issued. */
     if (is_behind(registry, old, now) &&
         (!is_behind(registry, registry_earlier_report(registry, id), now) ||
          old.expires > registry_earlier_report(registry, id).expires))
@@ -463,17 +463,6 @@ static json_t *list_removal_ages(const json_t *registry, int64_t now)
     return ages;
 }
 
-static bool others_note_memberships(const json_t *registry, const char *id, const json_t *members)
-{
-    FOR_EACH_HOST(host, registry) {
-        if (host.is_ca_host && strcmp(host.id, id) != 0 &&
-            json_object_get(members, host.name) != NULL &&
-            registry_lacks_memberships(registry, host.id))
-            return false;
-    }
-    return true;
-}
-
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e)
 {
@@ -494,13 +483,14 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
         chain = registry_issue(registry, id, now, lifetime_s, e);
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
-    return json_pack(
-        "{so so so so so ss ss so so sb sb}", "removal_ages", list_removal_ages(registry, now),
-        "admitted", list_admitted(registry, subject.role), "host", describe_host(registry, id),
-        "host_keys", list_host_keys(registry, subject.role), "lost", list_lost(registry),
-        "certificate", chain, "ca", authorities, "revoked", registry_revoked_keys(registry),
-        "members", json_deep_copy(members), "secured", registry_settings(registry).is_secured,
-        "notes_memberships", others_note_memberships(registry, id, members));
+    /* Without `notes_memberships`, a host of 0.4.0 makes its member refuse `member remove`. */
+    return json_pack("{so so so so so ss ss so so sb sb}", "removal_ages",
+                     list_removal_ages(registry, now), "admitted",
+                     list_admitted(registry, subject.role), "host", describe_host(registry, id),
+                     "host_keys", list_host_keys(registry, subject.role), "lost",
+                     list_lost(registry), "certificate", chain, "ca", authorities, "revoked",
+                     registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
+                     registry_settings(registry).is_secured, "notes_memberships", true);
 }
 
 int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,

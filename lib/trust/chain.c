@@ -38,7 +38,7 @@ static void add_certificate(struct certificate_list *list, const json_t *registr
     };
 }
 
-/* Release 0.2.0 writes only the first two tables. */
+/* The certificates that 0.2.0 has issued are only in the first two tables. */
 struct certificate_list chain_client_certificates(const json_t *registry)
 {
     size_t most = registry_count(registry, TABLE_REPORTS) +
@@ -79,7 +79,7 @@ static bool is_older(const json_t *registry, const char *a, const char *b)
     return of_a != of_b ? of_a < of_b : strcmp(a, b) < 0;
 }
 
-/* Release 0.2.0 deletes the key of an earlier authority, so only its successor leads to it. */
+/* A registry of 0.2.0 lacks the keys of earlier authorities, so only its successor leads to each. */
 static void add_successors_of_keyless(const json_t *registry, json_t *set)
 {
     for (size_t size = 0; size != json_object_size(set);) {
@@ -182,7 +182,7 @@ json_t *chain_unused_authorities(const json_t *registry, int64_t now)
     json_auto_t *used = json_pack("{sb}", registry_signer(registry), true);
     json_t *unused = json_object();
 
-    /* Release 0.2.0 has not recorded every certificate. */
+    /* A CA without a key is from 0.2.0, which has not recorded every certificate. */
     FOR_EACH_CA(item, registry) {
         if (item.is_trusted && !registry_has_ca_key(registry, item.id))
             json_object_set(used, item.id, json_true());

@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/offsite/authority.h"
-#include "lib/proto/removal.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
@@ -18,13 +17,11 @@ enum { JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_SERVER_FILE,   TRUST_SECURED_FILE,      TRUST_KEY_FILE,
-        TRUST_CERT_FILE,     TRUST_CA_FILE,           TRUST_REVOKED_FILE,
-        TRUST_MEMBERS_FILE,  TRUST_RECEIVED_FILE,     TRUST_MACHINE_FILE,
-        TRUST_COPY_FILE,     TRUST_MOVED_FILE,        TRUST_PROXY_FILE,
-        TRUST_GRACE_FILE,    TRUST_SPLIT_FILE,        TRUST_HOST_KEYS_FILE,
-        TRUST_FORMER_FILE,   TRUST_ADMITTED_FILE,     TRUST_CONTESTED_FILE,
-        TRUST_EXPELLED_FILE, TRUST_REVOKED_COPY_FILE, PROTO_REMOVAL_MIXED_FILE,
+        TRUST_SERVER_FILE,   TRUST_SECURED_FILE,   TRUST_KEY_FILE,       TRUST_CERT_FILE,
+        TRUST_CA_FILE,       TRUST_REVOKED_FILE,   TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
+        TRUST_MACHINE_FILE,  TRUST_COPY_FILE,      TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
+        TRUST_GRACE_FILE,    TRUST_SPLIT_FILE,     TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
+        TRUST_ADMITTED_FILE, TRUST_CONTESTED_FILE, TRUST_EXPELLED_FILE,  TRUST_REVOKED_COPY_FILE,
     };
 
     if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)
@@ -232,12 +229,8 @@ static int enroll_at(const char *dir, const char *address, const char *key,
         return trust_fail(e, TRUST_FOREIGN,
                           "this host is the %s %s of another cluster than the token's",
                           trust_role_name(own->role), own->name);
-    if (is_promoted(own, token) && !own->is_removed && !field_flag(claims, "takes_former_key"))
-        return trust_fail(
-            e, TRUST_UNVERIFIED,
-            "%s runs an earlier release, which cannot give an application host the new "
-            "key that a %s needs. Upgrade a member, or run `conclave leave` here first",
-            address, trust_role_name(token->role));
+    if (!field_flag(claims, "takes_former_key")) /* Every release since 0.4.0 says so. */
+        return trust_fail(e, TRUST_UNVERIFIED, "%s " TRUST_TOO_OLD, address);
     if (own != NULL)
         add_certificates(dir, request);
     peer.authorities = authority;
@@ -246,16 +239,14 @@ static int enroll_at(const char *dir, const char *address, const char *key,
         return -1;
     if (a->terms != NULL) {
         *a->terms =
-            (struct trust_terms){.is_known = true,
-                                 .issues_jwts = field_flag(bundle, "issues_jwts"),
+            (struct trust_terms){.issues_jwts = field_flag(bundle, "issues_jwts"),
                                  .client_port = (unsigned int)field_number(bundle, "client_port"),
                                  .peer_port = (unsigned int)field_number(bundle, "peer_port")};
         snprintf(a->terms->jwt_key, sizeof(a->terms->jwt_key), "%s", field_text(bundle, "jwt_key"));
         return 0;
     }
     /* The proxy would be given the host's key meanwhile. */
-    if (is_promoted(own, token) && field_flag(claims, "takes_former_key") &&
-        field_is(bundle, "proxy_certificate", ""))
+    if (is_promoted(own, token) && field_is(bundle, "proxy_certificate", ""))
         return trust_fail(e, TRUST_BUSY, "the members have not certified the proxy's new key yet");
     /* The token says which side of a split this host belongs to. */
     json_object_set(bundle, "confirmed", json_true());
@@ -271,20 +262,17 @@ static int enroll_with(const char *dir, const char *key, bool is_new_key,
     struct trust_token usable = *a->token;
     json_auto_t *responses = json_object();
     struct trust_error best = {0};
-    bool lacks_terms = false;
 
     if (trust_confirm_token(dir, key, is_new_key, &usable, responses, e) < 0)
         return -1;
     for (size_t i = 0; i < usable.address_count; i++) {
         if (enroll_at(dir, usable.addresses[i], key, a, own, responses, e) == 0)
             return 0;
-        if (a->terms != NULL && e->code == TRUST_NOT_FOUND)
-            lacks_terms = true;
-        else if (!trust_keep_asking(&best, e))
+        if (!trust_keep_asking(&best, e))
             return -1;
     }
     *e = best;
-    return lacks_terms ? 0 : -1;
+    return -1;
 }
 
 int trust_enroll(const char *dir, const struct trust_enroll_args *a, struct trust_error *e)

@@ -10,7 +10,6 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
-#include "lib/proto/removal.h"
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
 #include "lib/util/text/json_fields.h"
@@ -226,7 +225,7 @@ static int write_keys(const char *dir, const char *name, const char *lines, stru
 char *trust_read_revoked(const char *dir, struct trust_error *e)
 {
     struct trust_error why;
-    char *text = read_keys(dir, TRUST_REVOKED_FILE, KEY_LIST_OF_HOST, &why);
+    char *text = read_keys(dir, TRUST_REVOKED_FILE, KEY_LIST_COPIED, &why);
 
     if (text != NULL)
         return text;
@@ -235,15 +234,6 @@ char *trust_read_revoked(const char *dir, struct trust_error *e)
     if (e != NULL)
         trust_fail(e, TRUST_FAILED, "%s", why.text);
     return NULL;
-}
-
-/* Only after write_keys, because the field makes the copy of the revoked keys count. */
-static int write_host(const char *dir, json_t *host, struct trust_error *e)
-{
-    json_auto_t *marked = json_copy(host);
-
-    json_object_set(marked, KEY_LIST_COPY_FIELD, json_true());
-    return trust_file_write_json(dir, TRUST_HOST_FILE, marked, e);
 }
 
 /* Only after a removal through Raft. A rescue may be abandoned, and the members that it has declared lost
@@ -301,8 +291,6 @@ static int copy_aside(const char *dir, const char *revoked, struct trust_error *
     if (registry == NULL)
         return 0;
     json_object_del(registry_table(registry, TABLE_SETTINGS), OFFSITE_REGISTRY_SETTING);
-    /* An operator who copies these files back shortens the list, but not its copy. */
-    json_object_del(host, KEY_LIST_COPY_FIELD);
     if ((revoked != NULL && write_keys(dir, ASIDE_REVOKED_FILE, revoked, e) < 0) ||
         (host != NULL && trust_file_write_json(dir, ASIDE_HOST_FILE, host, e) < 0))
         return -1;
@@ -333,7 +321,7 @@ char *trust_proxy_public_key(const char *key)
 }
 
 /* Without `own_certificate` the proxy uses the host's key, unless it has had its own. That is right on
- * a proxy host, and the only way as long as all members run release 0.2.0. */
+ * a proxy host, and the only way until a majority has recorded the proxy's key. */
 static int write_proxy_file(const char *dir, const char *key, const char *certificate,
                             const char *own_certificate, struct trust_error *e)
 {
@@ -515,15 +503,6 @@ static int write_authorities(const char *dir, const json_t *bundle, struct trust
     return *admitted != '\0' ? 0 : trust_file_remove(dir, TRUST_ADMITTED_FILE, e);
 }
 
-/* A bundle from release 0.3.0 lacks the field. A host needs the file before it becomes a member. */
-static int write_mixed(const char *dir, const json_t *bundle, struct trust_error *e)
-{
-    if (field_flag(bundle, "notes_memberships") ||
-        field_is(json_object_get(bundle, "host"), "role", "proxy"))
-        return trust_file_remove(dir, PROTO_REMOVAL_MIXED_FILE, e);
-    return trust_file_write(dir, PROTO_REMOVAL_MIXED_FILE, "", e);
-}
-
 /* The authorities come before the certificate that needs them, and host.json last, because it says
  * that the host is enrolled. */
 int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
@@ -537,7 +516,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
     if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
-        write_authorities(dir, bundle, e) < 0 || write_mixed(dir, bundle, e) < 0 ||
+        write_authorities(dir, bundle, e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
         trust_file_write(dir, TRUST_KEY_FILE, key, e) < 0 ||
@@ -549,7 +528,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         return -1;
     if (field_flag(bundle, "secured") && trust_file_write(dir, TRUST_SECURED_FILE, "", e) < 0)
         return -1;
-    return write_host(dir, json_object_get(bundle, "host"), e);
+    return trust_file_write_json(dir, TRUST_HOST_FILE, json_object_get(bundle, "host"), e);
 }
 
 static bool is_valid_now(const char *certificate)
@@ -594,7 +573,8 @@ int trust_take_back(const char *dir, const char *key, struct trust_error *e)
         (host = trust_file_read_json(dir, ASIDE_HOST_FILE, e)) == NULL)
         return -1;
     if (trust_file_write(dir, TRUST_REGISTRY_FILE, registry, e) < 0 ||
-        write_keys(dir, TRUST_REVOKED_FILE, revoked, e) < 0 || write_host(dir, host, e) < 0)
+        write_keys(dir, TRUST_REVOKED_FILE, revoked, e) < 0 ||
+        trust_file_write_json(dir, TRUST_HOST_FILE, host, e) < 0)
         return -1;
     return remove_aside(dir, e);
 }

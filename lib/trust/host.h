@@ -55,7 +55,6 @@ int trust_create(const char *dir, const struct trust_create_args *args, struct t
 
 /* What a new member or standby has to comply with. */
 struct trust_terms {
-    bool is_known; /* Release 0.3.0 and earlier ones do not say. */
     bool issues_jwts;
     char jwt_key[32]; /* its fingerprint; "": none, or release 0.4.0 */
     unsigned int client_port, peer_port;
@@ -64,6 +63,9 @@ struct trust_terms {
 /* The text of a refusal has one of these after a host's name only while that host is still in the cluster. */
 #define TRUST_NOT_REMOVED " was not removed, because "
 #define TRUST_NOT_REMOVED_YET " is removed only once "
+/* Follows the name or address of a member whose trustd is refused. */
+#define TRUST_TOO_OLD                                                                              \
+    "runs Conclave 0.3.0 or earlier: upgrade the cluster to 0.4.0 first, or stop all members and upgrade them together"
 
 struct trust_enroll_args {
     const struct trust_token *token; /* gives the role */

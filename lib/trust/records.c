@@ -343,7 +343,7 @@ void registry_put_certificate(json_t *registry, const struct certificate_record 
 
 /* ---- join tokens ---- */
 
-/* Release 0.2.0 would not count the uses, so it must not find the hash of a limited token. */
+/* The stored form has a separate field for the hash of a limited token. */
 static const char *hash_field(int64_t uses)
 {
     return uses != 0 ? "limited_hash" : "hash";
@@ -468,17 +468,6 @@ void membership_set_revoke_at(struct membership_record m, int64_t revoke_at, int
 {
     json_object_set_new(m.json, "revoke_at", json_integer(revoke_at));
     raise_version(m.json, now);
-}
-
-bool registry_lacks_memberships(const json_t *registry, const char *id)
-{
-    return field_flag(registry_get(registry, TABLE_OLD_RELEASES, id), "lacks_memberships");
-}
-
-void registry_set_lacks_memberships(json_t *registry, const char *id, bool lacks, int64_t now)
-{
-    registry_put(registry, TABLE_OLD_RELEASES, id, json_pack("{sb}", "lacks_memberships", lacks),
-                 now);
 }
 
 /* ---- absences ---- */

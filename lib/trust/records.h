@@ -28,7 +28,6 @@
 #define TABLE_LINKS "links"
 #define TABLE_LOST "lost"
 #define TABLE_MEMBERSHIPS "seats"
-#define TABLE_OLD_RELEASES "old_releases"
 #define TABLE_ORIGINS "origins"
 #define TABLE_REMOVALS "removals"
 #define TABLE_REPLACERS "replacers"
@@ -187,7 +186,7 @@ struct token_record {
     json_t *json;
     const char *id;
     const char *hash;      /* of the secret */
-    const char *authority; /* the CA that it names; release 0.3.0 and earlier ones record none */
+    const char *authority; /* the CA that it names; none if 0.3.0 or earlier has stored it */
     const char *by;        /* the key of the host that has created it */
     const char *role_name;
     enum trust_role role;
@@ -241,9 +240,6 @@ struct membership_record registry_membership(const json_t *registry, const char 
 /* Replaces the record. With a NULL `member`, only `rejoins` is stored. */
 void registry_put_membership(json_t *registry, const struct membership_record *m, int64_t now);
 void membership_set_revoke_at(struct membership_record m, int64_t revoke_at, int64_t now);
-/* Whether the CA host's last response was one of release 0.3.0 or earlier, which notes no memberships. */
-bool registry_lacks_memberships(const json_t *registry, const char *id);
-void registry_set_lacks_memberships(json_t *registry, const char *id, bool lacks, int64_t now);
 
 /* ---- CA hosts that have missed a removal, by a random ID ---- */
 

@@ -93,8 +93,8 @@ bool registry_takes_proxy_key(const json_t *registry, const char *owner, const c
            !registry_host(registry, id).exists;
 }
 
-/* To release 0.2.0 the record is a client that is leaving and has no valid name: it gives the key
- * nothing, and lists it nowhere. */
+/* The record is that of a client that is leaving and has no valid name, so the key gets nothing from
+ * trustd. */
 bool registry_add_proxy_key(json_t *registry, const char *owner, const char *public_key,
                             int64_t now)
 {

@@ -90,7 +90,7 @@ void trust_meeting_fini(struct trust_meeting *m)
 
 static bool ends_meeting(const struct trust_error *e)
 {
-    return e->code == TRUST_REMOVED || e->code == TRUST_NOT_FOUND || e->code == TRUST_FAILED;
+    return e->code == TRUST_REMOVED || e->code == TRUST_FAILED;
 }
 
 static int visit(const char *dir, const struct trust_peer *peer, struct host_record record,
@@ -101,10 +101,7 @@ static int visit(const char *dir, const struct trust_peer *peer, struct host_rec
     if (trust_call(peer, "announce", request, VISIT_MS, &response, e) < 0) {
         json_decref(m->refusal);
         m->refusal = TAKE(response);
-        return e->code != TRUST_NOT_FOUND
-                   ? -1
-                   : trust_fail(e, e->code, "%s runs an earlier release; upgrade it first",
-                                record.name);
+        return -1;
     }
     m->is_dismissed |= !field_flag(response, "keeper");
     json_decref(m->places);

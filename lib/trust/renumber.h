@@ -40,8 +40,8 @@ struct trust_meeting {
 void trust_meeting_fini(struct trust_meeting *m);
 
 /* On a host with the CA: calls each other member, at its planned and then at its known address. With
- * `has_moved`, both sides note where the other is. Fails if this host was removed, if a member says so
- * and no majority accepts it, or if a member is of an earlier release. */
+ * `has_moved`, both sides note where the other is. Fails if this host was removed, or if a member
+ * says so and no majority accepts it. */
 int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust_meeting *m,
                struct trust_error *e);
 /* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's

@@ -90,7 +90,7 @@ static bool is_newer(const json_t *a, const json_t *b)
     return strcmp(a_text, b_text) > 0;
 }
 
-/* Tables and fields of later releases are merged like the others. */
+/* Tables and fields that only other releases know are merged like the others. */
 void registry_merge(json_t *registry, json_t *other)
 {
     json_t *table, *record;

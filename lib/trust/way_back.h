@@ -13,7 +13,7 @@ void trust_open_way_back(const char *dir, const json_t *bundle);
 /* Asks the members that this host has left in order to follow a rescued member. If they had removed that
  * member before, it installs their bundle and returns 1, or -1. A host that no longer trusts their CA, or
  * has become a member, writes TRUST_CONTESTED_FILE instead. Otherwise 0. Blocks only if it has left any.
- * A host that knew only two members, or has followed a member of release 0.3.0, has no way back. */
+ * A host that knew only two members has no way back. */
 int trust_take_way_back(const char *dir, const char *key, const json_t *request,
                         const struct trust_host *host, struct trust_error *e);
 /* What those members claimed when trust_take_way_back last declined to return, or NULL; free(). */

@@ -155,19 +155,6 @@ def unit_that_keeps_crashing_gives_up(s):
     s.own.sh("rm -r /run/systemd/system/conclave-adopt.service.d; systemctl daemon-reload")
 
 
-def old_release_stops_secure(s):
-    """The member advertises a server whose metrics, like those of 0.1.0, name no release."""
-    s.own.sh(r"""cp /etc/conclave/conclave.yml saved
-        echo 'sed -n "/^\r$/q"; printf "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nup 1\n"' >metrics.sh
-        systemd-run -u old systemd-socket-activate -l 127.0.0.1:4999 --accept --inetd sh /root/metrics.sh
-        sed -i /^advertise-client-urls/d /etc/conclave/conclave.yml
-        echo 'advertise-client-urls: http://127.0.0.1:4999' >>/etc/conclave/conclave.yml; systemctl restart conclave""")
-    s.own.wait("etcdctl member list | grep :4999 && curl -f 127.0.0.1:4999/metrics")
-    expect_in("a release before 0.2.0", s.own.sh(f"conclave secure --address {s.own.address}", status=1))
-    s.own.sh("systemctl stop old; cat saved >/etc/conclave/conclave.yml; systemctl restart conclave")
-    s.own.wait("etcdctl member list | grep :2379")
-
-
 def only_member_on_the_loopback_interface_is_secured(s):
     expect_in("with --address", s.own.sh("conclave secure", status=1))
     s.own.sh(f"conclave secure --address {s.own.address}; conclave secure --finish --yes; conclave token create")
@@ -189,7 +176,6 @@ STEPS = [
     unusable_certificate_is_refused,
     etcds_unit_that_runs_conclave_is_rescued,
     unit_that_keeps_crashing_gives_up,
-    old_release_stops_secure,
     only_member_on_the_loopback_interface_is_secured,
     record_does_not_touch_the_next_cluster,
 ]

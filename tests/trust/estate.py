@@ -172,14 +172,6 @@ def handshake(client, server, address):
     return sides[1].getpeercert()
 
 
-def build_driver(prefix, folder):
-    """From the sources and libraries that tests/compat/build_earlier.sh leaves beside the programs."""
-    source, = prefix.glob("src-*")
-    subprocess.run(["cc", "-D_GNU_SOURCE", "-I.", "-o", folder / "driver", "tests/trust/driver.c", "libtrust.a", "libutil.a",
-                    "-lcurl", "-lcrypto", "-ljansson"], check=True, cwd=source)
-    return folder / "driver"
-
-
 def cut_library():
     """Compiled once for all tests."""
     library = BUILD / f"trust/cut-{hashlib.sha256(CUT_SOURCE.encode()).hexdigest()[:16]}.so"
@@ -282,8 +274,7 @@ class Host(Log):
         return self.name
 
     def drive(self, *args):
-        driver = DRIVER if self.prefix == PREFIX else self.estate.earlier_driver
-        done = subprocess.run([driver, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
+        done = subprocess.run([DRIVER, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
@@ -299,6 +290,8 @@ class Host(Log):
 
     def call(self, target, operation, **request):
         """Speaks the protocol itself, as a host that does not follow the rules would."""
+        if operation in ("join", "terms") and request.setdefault("former_key", "") is None:
+            del request["former_key"]
         if not self.files[2].exists():
             self.dir.mkdir(parents=True, exist_ok=True)
             subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
@@ -346,7 +339,7 @@ class Host(Log):
         if not clock.exists():
             self.environment |= {"LD_PRELOAD": f"{cut_library()} {FAKETIME}", "FAKETIME_TIMESTAMP_FILE": str(clock),
                                  "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "0"}
-        (self.root / "clock.new").write_text(f"+{ahead_s}")
+        (self.root / "clock.new").write_text(f"{ahead_s:+}")
         (self.root / "clock.new").rename(clock)
 
     def start(self):
@@ -443,16 +436,16 @@ class Host(Log):
 
 
 class Estate:
-    CURRENT = PREFIX
-
-    def __init__(self, lifetime_s=0, prefix=PREFIX, driver=None):
+    def __init__(self, lifetime_s=0, prefix=PREFIX):
         self.prefix = prefix
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-", dir=os.environ.get("CLUSTER_TEST_DIR"))), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port, self.connections, self.removed = free_port(), set(), {}
         self.auth_token, self.jwt_key, self.view_fails = "simple", None, False
-        self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
+        self.bootstrap(lifetime_s)
+
+    def bootstrap(self, lifetime_s):
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
         self.add_member(self.first.peer_url, name="n1")
         self.first.start()

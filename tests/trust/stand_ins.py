@@ -7,9 +7,13 @@ import ssl
 import threading
 
 
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
+
+
 @contextlib.contextmanager
-def serves(host, pages, is_admin=False):
-    """At the admin socket, or at the client port with the host's certificate."""
+def serves(host, pages, is_admin=False, port=None):
+    """At the admin socket, or at `port` or the client port with the host's certificate."""
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -28,7 +32,7 @@ def serves(host, pages, is_admin=False):
         (host.root / "run/conclave").mkdir(parents=True, exist_ok=True)
         server = socketserver.ThreadingUnixStreamServer(str(host.root / "run/conclave/admin.sock"), Handler)
     else:
-        server = socketserver.ThreadingTCPServer((host.address, host.estate.client_port), Handler)
+        server = Server((host.address, port or host.estate.client_port), Handler)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(*host.files[1:])
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)

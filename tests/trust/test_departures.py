@@ -3,15 +3,12 @@
 import json
 import shutil
 from functools import partial
-from pathlib import Path
 
-from tests.lib import expect, options, released_build
-from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, refuses, until
+from tests.lib import expect
+from tests.trust.estate import Estate, Host, insist, needs_driver, new_public_key, refuses, until
 from tests.trust.scenes import entry, prepare
 from tests.trust.stand_ins import serves
 from tests.trust.test_securing import begin_securing, configure
-
-needs_earlier_release = options(needs=[*NEEDS, "released:0.3.0"])
 
 
 def remove_member(e: Estate, host: Host, cause: str = "requested") -> None:
@@ -39,16 +36,6 @@ def advance(host: Host, seconds: int) -> None:
     host.stop()
     host.set_clock(seconds)
     host.start()
-
-
-def join_with_earlier_release(e: Estate, name: str, token: str | None = None) -> Host:
-    """The first member has heard its trustd of release 0.3.0."""
-    host = e.join(name, token=token)
-    host.stop()
-    host.prefix, e.earlier_driver = Path(released_build("0.3.0")).resolve(), DRIVER
-    host.start()
-    insist(lambda: e.first.ask("lifetime", lifetime_s=86400))
-    return host
 
 
 def remove_and_add(e: Estate, host: Host) -> None:
@@ -116,56 +103,6 @@ def test_member_that_is_added_again_while_securing_is_revoked() -> None:
         expect("the members, and whether n3 is revoked", (names(e), is_revoked(n3)), (["n1", "n2"], True))
 
 
-@needs_earlier_release
-def test_only_member_of_the_earlier_release_that_is_added_again_is_revoked() -> None:
-    with Estate() as e:
-        e.join("n2")
-        n3 = join_with_earlier_release(e, "n3")
-        remove_and_add(e, n3)
-        e.token()
-        expect("the members, and whether n3 is revoked", (names(e), is_revoked(n3)), (["n1", "n2"], True))
-
-
-@needs_earlier_release
-def test_replacement_of_its_own_member_is_kept_beside_the_earlier_release() -> None:
-    with Estate() as e:
-        n1, n2 = e.first, e.join("n2")
-        n3 = join_with_earlier_release(e, "n3")
-        for host, helper in ((n3, n1), (n2, n3)):
-            before = e.member_of(host)
-            insist(partial(host.enroll, e.token(), replace=host.name))
-            insist(partial(host.call, helper, "add", replace=True))
-            expect(f"whether {host} has a new member", e.member_of(host) != before, True)
-            if helper is n3:  # It has left no record, and no longer says which release it runs.
-                n3.member_stays = True
-                n3.stop()
-                insist(lambda: n2.call(n1, "members"))
-                n3.start()
-            e.become_member(host)
-        expect("the members and the revoked keys", (names(e), n1.revoked()), (["n1", "n2", "n3"], set()))
-
-
-@needs_earlier_release
-def test_earlier_release_is_remembered_until_its_member_is_upgraded() -> None:
-    with Estate() as e:
-        n1, n2 = e.first, e.join("n2")
-        n3 = join_with_earlier_release(e, "n3")
-        n1.member_stays = n3.member_stays = True
-        n3.stop()
-        n1.stop()
-        remove_and_add(e, n2)  # n3 would have left no other trace of a `join --replace`.
-        n1.start()
-        insist(lambda: n2.call(n1, "members"))
-        expect("the members and the revoked keys", (names(e), n1.revoked()), (["n1", "n2", "n3"], set()))
-        n3.prefix = n1.prefix
-        n3.start()
-        e.become_member(n2)
-        e.token()
-        remove_and_add(e, n2)
-        e.token()
-        expect("the members after the upgrade, and whether n2 is revoked", (names(e), is_revoked(n2)), (["n1", "n3"], True))
-
-
 @needs_driver
 def test_restart_beside_an_absent_member_does_not_delay_a_revocation() -> None:
     with Estate() as e:
@@ -229,38 +166,16 @@ def test_leave_keeps_the_proxy_while_securing() -> None:
         expect(f"the members and the role of n2 after {said!r}", (names(e), entry(n1, "n2")["role"]), (["n1"], "proxy"))
 
 
-@needs_earlier_release
-def test_host_with_an_unknown_cause_needs_a_token_and_is_revoked() -> None:
-    with Estate() as e:
-        n1, token = e.first, e.token()
-        begin_securing(n1)
-        for name in ("gone", "app"):
-            host = join_with_earlier_release(e, name, token)
-            host.stop()
-            remove_member(e, host)
-            for operation in ("add", "promote"):
-                refuses("denied", "join again with a new token", partial(insist, partial(host.call, n1, operation)))
-            refuses("denied", "is void", partial(insist, partial(host.enroll, token)))
-            token = e.token()
-        gone, app = e.hosts[1:]
-        insist(lambda: app.drive("become-proxy"))  # Its `leave --keep-proxy` begins with the API while securing.
-        advance(n1, 130)
-        until("the other is revoked", lambda: gone.key_id() in n1.revoked())
-        expect("the hosts", sorted((h["name"], h["role"]) for h in n1.ask("overview")["hosts"]), [("app", "proxy"), ("n1", "member")])
-
-
-@needs_earlier_release
+@needs_driver
 def test_host_that_awaits_its_revocation_is_reported_and_cannot_return() -> None:
     with Estate() as e:
-        n1 = e.first
-        begin_securing(n1)
-        host = join_with_earlier_release(e, "n2")
+        n1, host = e.first, e.join("n2")
+        insist(lambda: host.call(n1, "leave", keep_proxy=True))
         host.stop()
-        remove_member(e, host)
         refuses("denied", "new token", lambda: insist(lambda: host.call(n1, "add")))
         report = n1.ask("overview")["incomplete_removal"]
         expect("the report", (report["members"], report["unrevoked"]), (["n2"], ["n2"]))
-        with e.lock:  # A trustd of release 0.3.0 does this for any host that has joined as a member.
+        with e.lock:  # as by `member add`
             e.add_member(host.peer_url, name="n2", isLearner=True)
         refuses("removed", "n2", lambda: insist(lambda: host.call(n1, "promote")))
         expect("the members", names(e), ["n1"])

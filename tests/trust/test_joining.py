@@ -5,15 +5,13 @@ import os
 import shutil
 import socket
 import subprocess
-from pathlib import Path
 
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from tests.lib import expect, expect_in, options, released_build
-from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, until
+from tests.lib import expect, expect_in
+from tests.trust.estate import Estate, Host, insist, needs_driver, new_public_key, until
 from tests.trust.scenes import expect_refusal, prepare, take_over
 from tests.trust.stand_ins import serves
-from tests.trust.test_commands import member_responds, view_of_all
 
 SERVICE_USER_SOURCE = """
     #include <pwd.h>
@@ -85,7 +83,6 @@ def test_standby_that_the_other_side_promoted_is_told_the_way_back() -> None:
 def newcomer(e: Estate, name: str) -> Host:
     """Its join ends where it would start the first unit."""
     new = Host(e, name)
-    new.prefix = Estate.CURRENT
     (new.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
     (new.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
     (new.root / "systemctl").chmod(0o755)
@@ -154,12 +151,6 @@ def test_another_jwt_key_is_refused_before_any_change() -> None:
                           new.conclave(*command, f"--auth-token=jwt,sign-method=ES256,pub-key={key}", status=1))
 
 
-@options(needs=[*NEEDS, "released:0.3.0"])
-def test_jwt_keys_are_checked_first_beside_the_earlier_release() -> None:
-    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
-        replace_with_jwt_keys(e, e.three()[1], "new")
-
-
 @needs_driver
 def test_jwt_keys_must_be_readable_for_the_member() -> None:
     with Estate() as e:
@@ -188,30 +179,6 @@ def test_jwt_keys_must_be_readable_for_the_member() -> None:
         (new.root / "systemctl").write_text(
             '#!/bin/sh\ncase "$*" in *SupplementaryGroups*) echo root;; *) echo active; esac\n[ "$1" != enable ]\n')
         expect_stop(f"priv-key={key}", "systemctl enable")
-
-
-@options(needs=[*NEEDS, "released:0.3.0"])
-def test_refused_replacement_beside_the_earlier_release_says_what_remains() -> None:
-    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
-        (n1, n2, _), new = e.three(), newcomer(e, "new")
-        n2.stop()
-
-        def join(token: str, flags: str) -> str:
-            return new.conclave("join", token, "--name=new", f"--address={new.address}", "--yes", *flags.split(), status=1)
-
-        def expect_enrolled(said: str, reason: str) -> None:
-            for phrase in (reason, "new stays enrolled", "run `conclave remove new` on a member"):
-                expect_in(phrase, said)
-            expect("whether n2 is revoked, and the members", (n2.key_id() in n1.revoked(), len(e.raft)), (False, 3))
-
-        expect_enrolled(join(e.token("standby"), "--standby --replace=n2"), "cannot replace n2")
-        prepare(n1)
-        with member_responds(n1, {"/conclave/view": view_of_all(e)}):
-            n1.conclave("remove", "new", "--yes")
-        token = e.token(uses=1)
-        expect_enrolled(join(token, "--replace=n22"), "no host named n22")
-        expect_in("systemctl enable", join(token, "--replace=n2"))
-        expect_in(n2.key_id(), n1.revoked())
 
 
 @needs_driver

@@ -4,12 +4,11 @@ import contextlib
 import json
 import shutil
 import subprocess
-from pathlib import Path
 
-from tests.lib import Failure, expect, expect_in, options, released_build
+from tests.lib import Failure, expect, options
 from tests.lib.observation import START_LINE, Log
 from tests.lib.ports import free_port
-from tests.trust.estate import DRIVER, NEEDS, PREFIX, Estate, Host, Refused, insist, needs_driver, refuses, until
+from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
 from tests.trust.scenes import entry
 
@@ -230,44 +229,6 @@ def test_member_remove_revokes_the_host_unless_it_was_replaced() -> None:
         remove_member(spare)
         remove_member(n2)
         expect("the replaced member", (entry(n1, "n3")["role"], n3.key_id() in n1.revoked()), ("standby", False))
-
-
-@options(needs=[*NEEDS, "released:0.3.0"])
-def test_member_remove_is_refused_beside_the_earlier_release() -> None:
-    with Estate() as e, contextlib.ExitStack() as stack:
-        site, n1, e.earlier_driver = Members(e), e.first, DRIVER
-        stack.callback(lambda: site.halt(*site.running))
-        site.boot(n1, "enable-v2: true\n")
-        old, n3, n4, n5 = (site.join(name) for name in ("old", "n3", "n4", "n5"))
-        ids = {m["name"]: m["id"] for m in insist(lambda: n1.ask("members"))["members"]}
-
-        def install(prefix: Path) -> None:
-            site.halt(old)
-            old.prefix = prefix
-            site.boot(old)
-            until("it is back", lambda: has_quorum(old))
-            e.token()  # The first member hears which release it runs.
-
-        def run(*command: object) -> str:
-            return subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                                  check=False).stdout
-
-        def member_remove() -> str:
-            return run(PREFIX / "bin/conclavectl", f"--endpoints=unix://{n1.root}/admin.sock", "member", "remove", ids["n3"])
-
-        install(Path(released_build("0.3.0")).resolve())
-        curl = ("curl", "-sS", "--unix-socket", n1.root / "admin.sock")
-        for said in (member_remove(), run(*curl, "-XDELETE", f"http://localhost/v2/members/{ids['n3']}"),
-                     run(*curl, "-d", json.dumps({"ID": str(int(ids["n3"], 16))}), "http://localhost/v3/cluster/member/remove")):
-            expect_in("run `conclave remove NAME` on a member", said)
-        insist(lambda: n1.ask("remove", name="n4"))
-        insist(lambda: n5.call(n1, "leave", keep_proxy=True))
-        expect("the members, and whether n4 is revoked",
-               (sorted(m["name"] for m in n1.ask("members")["members"]), n4.key_id() in n1.revoked()), (["n1", "n3", "old"], True))
-        install(PREFIX)
-        until("the request works after the upgrade", lambda: "not found" in member_remove())
-        e.token()
-        expect_in(n3.key_id(), n1.revoked())
 
 
 @needs_driver

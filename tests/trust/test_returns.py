@@ -248,6 +248,7 @@ def test_false_word_of_a_removal_destroys_nothing() -> None:
         expect("n1's keys", (n1.has_authority(), json.loads(n1.read("authority/registry.json.aside"))["keys"]), (False, keys))
         for name in ("revoked", "host.json", "authority/registry.json"):
             shutil.copyfile(n1.dir / f"authority/{name.rpartition('/')[2]}.aside", n1.dir / name)
+        shutil.copyfile(n1.dir / "authority/revoked.aside.copy", n1.dir / "revoked.copy")
         n2.write_registry(honest)
         (n2.dir / "revoked").write_text("")
         (n2.dir / "revoked.copy").unlink()
@@ -355,8 +356,8 @@ def test_proxy_host_gets_a_new_key_for_a_higher_role() -> None:
         shutil.copytree(app.dir, thief.dir)
         old_key, token = app.key_id(), e.token("standby")
         fields = token.split("_")
-        refuses("conflict", "has to leave", lambda: thief.call(
-            n1, "join", id=fields[5], secret=fields[6], role="standby", name="app", address=app.address))
+        refuses("invalid", "0.3.0 or earlier", lambda: thief.call(
+            n1, "join", id=fields[5], secret=fields[6], role="standby", name="app", address=app.address, former_key=None))
         app.enroll(token)
         new_key = app.read("host.key")
         expect("whether the old key is still in use", old_key in app.key_ids(), False)

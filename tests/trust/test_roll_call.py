@@ -3,9 +3,8 @@
 import contextlib
 import time
 from functools import partial
-from pathlib import Path
 
-from tests.lib import expect, options, released_build
+from tests.lib import expect, options
 from tests.trust.estate import NEEDS, Estate, Host, NotYet, Refused, insist, needs_driver, refuses, until
 
 SHORT_LIFETIME_S = 30  # Hosts then ask every 1.5 s.
@@ -229,16 +228,3 @@ def test_list_of_many_tokens_costs_about_as_much_as_a_sync():
         sync_s, list_s = (cpu_s_of(n1, operation) for operation in ("sync", "token-list"))
         expect(f"whether {list_s:.3f} s of CPU time are within 5 times {sync_s:.3f} s", list_s < 5 * sync_s, True)
         return f"{list_s / sync_s:.1f} times"
-
-
-@options(needs=[*NEEDS, "released:0.2.0"])
-def test_host_that_asks_a_member_of_an_earlier_release_is_not_absent():
-    with Estate(prefix=Path(released_build("0.2.0")).resolve()) as e:
-        n1, _, n3 = e.three()
-        app = e.join("app", "proxy")
-        n1.stop()
-        n1.prefix = Estate.CURRENT
-        app.cut(n1)
-        n1.start()
-        remove(e, n3)()
-        expect("the members", members(e), ["n1", "n2"])

@@ -21,7 +21,6 @@ import random
 import shutil
 import threading
 from collections import Counter
-from pathlib import Path
 
 from tests.lib import Failure, expect, options
 from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, new_public_key, refuses, until
@@ -274,7 +273,7 @@ class Search:
     def step(self):
         action = self.rng.choice([self.join, self.join, self.issue, self.remove, self.leave, self.remove_unnoticed,
                                   self.remove_unnoticed, self.rotate, self.revoke_token, self.kill, self.revive, self.isolate,
-                                  self.heal, self.heal] + [self.race_for_token] * (self.e.prefix == self.e.CURRENT))
+                                  self.heal, self.heal, self.race_for_token])
         if len(self.steps) == 1:
             action = self.remove_unnoticed
         self.steps.append(action.__name__)
@@ -320,9 +319,8 @@ class Search:
 
 @needs_driver
 @options(seeds=[1, 2], long_seeds=range(3, 11), in_long={"steps": 30}, timeout_s=600)
-def test_search(seed, steps=10, earlier=""):
-    """`--with earlier=build/released/0.2.0` searches in that release, which has to fail."""
-    with Estate(prefix=Path(earlier).resolve() if earlier else Estate.CURRENT) as estate:
+def test_search(seed, steps=10):
+    with Estate() as estate:
         search = Search(estate, seed)
         search.trying.start()
         try:

@@ -1,17 +1,15 @@
 """A new host has restored the CA, and the former members, which do not know its key, start again."""
 
 import json
-from pathlib import Path
 
-from tests.lib import expect, expect_in, options, released_build
-from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, refuses, until
+from tests.lib import expect, expect_in, options
+from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
 from tests.trust.scenes import prepare, split_at
 
 
 def restore(e: Estate, source: Host, address: str = "") -> Host:
     """Its trustd is left stopped, so that it calls the former members as soon as it starts."""
     host = Host(e, "m1")
-    host.prefix = Estate.CURRENT
     host.address = address or host.address
     host.peer_url = f"https://{host.address}:2380"
     host.drive("restore", host.name, host.address, source.dir / "authority/registry.json")
@@ -101,18 +99,6 @@ def test_former_cluster_that_has_shrunk_is_reported() -> None:
         m1 = restore(e, n1)
         m1.start()
         until("m1 knows of n2", lambda: split_at(m1) == {("n2", False)})
-
-
-@options(needs=[*NEEDS, "released:0.3.0"])
-def test_former_members_of_an_earlier_release_are_counted() -> None:
-    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
-        n1, _, n3 = e.three()
-        n1.stop()
-        m1 = restore(e, n1)
-        m1.start()
-        until("m1 knows of both", lambda: split_at(m1) == {("n2", False), ("n3", False)})
-        n3.stop()
-        until("a minority is no split", lambda: not split_at(m1))
 
 
 @needs_driver

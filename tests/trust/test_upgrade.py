@@ -1,116 +1,156 @@
-"""Hosts of earlier releases are upgraded one by one, with their certificates, tokens and registry."""
+"""Trust directories of earlier releases open, a cluster of 0.4.0 is upgraded host by host, and older hosts are refused.
 
+directories.tar.xz has the hosts of one cluster for each release, which that release has written: three members, a
+standby, an application host and a client, after the removal of a standby and of a client, and a rotation of the CA.
+Never make them again. The hosts' clocks go back to that day, so nothing in them expires.
+"""
+
+import contextlib
 import json
+import re
+import shutil
+import subprocess
+import tarfile
 import time
 from pathlib import Path
 
-from tests.lib import expect, options, released_build
-from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, refuses, until
+from tests.lib import expect, expect_in, options, released_build
+from tests.trust.estate import NEEDS, PREFIX, Estate, Host, insist, needs_driver, refuses, until
 from tests.trust.returns import at
+from tests.trust.stand_ins import serves
+from tests.trust.test_members import Members, has_quorum
+
+ADVICE = "upgrade the cluster to 0.4.0 first, or stop all members and upgrade them together"
 
 
-def upgrade(host):
-    host.stop()
-    host.prefix = Estate.CURRENT
-    host.start()
+class StoredEstate(Estate):
+    def __init__(self, release):
+        self.release = release
+        super().__init__()
+
+    def bootstrap(self, _):
+        with tarfile.open(Path(__file__).with_name("directories.tar.xz")) as tar:
+            tar.extractall(self.dir / "stored")
+        stored = self.dir / "stored" / self.release
+        facts = json.loads((stored / "facts.json").read_text())
+        self.raft, self.behind_s = facts["raft"], int(time.time()) - facts["time"] - 60
+        self.stored_token, self.revoked_token = (
+            facts[name].replace(f"_{facts['port']}_", f"_{self.port}_") for name in ("token", "revoked_token"))
+        for host in (self.first, *(Host(self, name) for name in facts["hosts"][1:])):
+            shutil.copytree(stored / host.name, host.dir)
+            host.set_clock(-self.behind_s)
+            for path in host.dir.rglob("*.json"):  # The ports of that day may be in use.
+                ports = {str(facts["port"]): str(self.port), str(facts["client_port"]): str(self.client_port)}
+                path.write_text(re.sub(r"(?<=[: ])\d+\b", lambda number, new=ports: new.get(number[0], number[0]), path.read_text()))
+
+    def new_host(self, name):
+        host = Host(self, name)
+        host.set_clock(-self.behind_s)
+        return host
+
+    def accepts(self, server, certificate):
+        return subprocess.run(["openssl", "verify", "-attime", str(int(time.time()) - self.behind_s), "-CAfile", server.files[0],
+                               "-untrusted", certificate, certificate], capture_output=True, check=False).returncode == 0
 
 
-@options(needs=[*NEEDS, "released:0.2.0"])
-def test_upgrade(earlier=""):
-    """`earlier` is another prefix that tests/compat/build_earlier.sh has built."""
-    with Estate(prefix=Path(earlier or released_build("0.2.0")).resolve()) as e:
-        members = n1, n2, n3 = e.three()
-        spare, app, gone = e.join("spare", "standby"), e.join("app", "proxy"), e.join("gone", "standby")
-        clients, token, revoked_token = [e.client("kube"), e.client("thief")], e.token("proxy"), e.token("proxy")
-        n1.ask("token-revoke", id=revoked_token.split("_")[5])
-        n1.ask("remove", name="thief", client=True)
-        revoked = {clients.pop().key_id()}
-        n1.ask("rotate")
-        hosts = [*members, spare, app, gone]
-        keys = {host: host.key_id() for host in hosts}
+@options(needs=NEEDS, cases=["0.2.0", "0.3.0", "0.4.0"])
+def test_stored_directories_open(case):
+    with StoredEstate(case) as e:
+        n1, n2, n3, spare, app, gone, kube, _ = e.hosts
+        members, hosts, revoked = (n1, n2, n3), (n1, n2, n3, spare, app), n1.revoked()
+        keys = [host.key_id() for host in hosts]
+        # 0.4.0 has left these beside a member of 0.3.0.
+        n1.write_registry(n1.registry() | {"old_releases": {n2.key_id(): {"lacks_memberships": True, "version": 1}}})
+        (n1.dir / "mixed-releases").touch()
+        for host in hosts:
+            host.start()
+        view = insist(lambda: n2.ask("overview"))
+        expect("the hosts and clients", sorted(h["name"] for h in view["hosts"] + view["clients"]),
+               ["app", "kube", "n1", "n2", "n3", "spare"])
+        refuses("removed", "gone", lambda: gone.call(n3, "refresh"))
+        refuses("denied", "was revoked", lambda: insist(lambda: e.new_host("x").enroll(e.revoked_token)))
+        late = e.new_host("late")
+        insist(lambda: late.enroll(e.stored_token))
 
-        def works(new, old):
-            for server in members:
-                for client in hosts + clients + [e.proxy_of(h) for h in hosts if h.prefix == Estate.CURRENT]:
-                    client.reaches(server)
-                until(f"{server} has the revocations", lambda s=server: set(s.read("revoked").split()) == revoked)
-                view = server.call(server, "overview")
-                expect(f"what {server} lists",
-                       sorted(h["name"] for h in view["hosts"] + view["clients"]), sorted(h.name for h in hosts + clients))
-            for member in (new, old):
-                refuses("denied", "was revoked", lambda m=member: insist(lambda: Host(e, "x").enroll(at(revoked_token, m))))
-
-        # A standby needs a member of this release for its proxy's key.
-        upgrade(spare)
-        upgrade(gone)
-        expect("the standby's keys", (spare.key_ids(), spare.files[2].stat().st_mode & 0o777), ({keys[spare]}, 0o600))
-        upgrade(n1)
-        expect("the member's keys when it is ready", (len(n1.key_ids()), n1.files[2].stat().st_mode & 0o777), (2, 0o600))
-        for host in (spare, gone):
+        insist(lambda: n3.ask("rotate"))
+        for host in (*hosts, late):
+            old = host.read("host.pem")
+            until(f"{host} is renewed", lambda h=host, o=old: h.conclave("cert", "renew") and h.read("host.pem") != o)
+        for host in (*members, spare):
             until(f"{host} has a key for its proxy", lambda h=host: h.conclave("cert", "renew") and len(h.key_ids()) == 2)
-        works(n1, n2)
-        refuses("denied", "knows no host", lambda: e.proxy_of(n1).call(n2, "refresh"))
+            expect(f"the mode of the key of {host}", host.files[2].stat().st_mode & 0o777, 0o600)
+        for member in members:
+            for certificate in (kube.dir / "client.pem", *(host.files[1] for host in (*hosts, late))):
+                until(f"{member} accepts {certificate}", lambda m=member, c=certificate: e.accepts(m, c))
+            expect(f"the revoked keys of {member}", (member.revoked(), gone.key_id() in revoked), (revoked, True))
+        expect("the hosts' keys", [host.key_id() for host in hosts], keys)
 
-        limited = e.token("proxy", at=n1, uses=1)
-        refuses("denied", "does not know", lambda: Host(e, "x").enroll(at(limited, n2)))
-        for name, text in (("one", at(limited, n1)), ("two", at(token, n1)), ("three", at(token, n2))):
-            hosts.append(e.join(name, "proxy", text))
-        listed = {t["id"]: t["used"] for t in json.loads(n1.conclave("token", "list", "-w", "json"))["tokens"]}
-        expect("uses that were counted", (listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1))
-        revoked |= gone.key_ids()
-        hosts.remove(gone)
-        n2.ask("remove", name="gone")
-        gone.stop()
-        for member in (n1, n2, n1):
-            insist(lambda m=member: m.ask("rotate"))
-            clients.append(e.client(f"client{len(clients)}", member))
-        works(n1, n3)
-
-        for host in (n2, app, n3):
-            upgrade(host)
-        for _ in range(10):
-            n3.ask("rotate")
-        works(n2, n3)
-        expect("a short chain", n3.read("host.pem").count("BEGIN") <= 7, True)
-        expect("the hosts' keys", {host: host.key_id() for host in keys}, keys)
+        with e.lock:
+            e.remove_member(e.member_of(n3))
+        e.token()
+        expect_in(n3.key_id(), n1.revoked())
 
 
-@options(needs=[*NEEDS, "released:0.3.0"], timeout_s=900)
-def test_removals_during_an_upgrade():
-    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
-        n1, n2, n3, n4, n5 = *e.three(), e.join("n4"), e.join("n5")
-        kube, before = e.client("kube"), e.token("proxy")
-        until("the clock has passed the token's second", lambda: all(t["created"] < int(time.time()) for t in n1.ask("token-list")["tokens"]))
-        insist(lambda: n1.ask("remove", name="n5"))
-        n5.stop()
-        after = e.token("proxy")
+@options(needs=[*NEEDS, "released:0.4.0"], timeout_s=600)
+def test_rolling_upgrade():
+    earlier = Path(released_build("0.4.0")).resolve()
+    with Estate(prefix=earlier) as e, contextlib.ExitStack() as stack:
+        site, n1 = Members(e), e.first
+        stack.callback(lambda: site.halt(*site.running))
+        site.boot(n1)
+        members = n1, n2, n3 = n1, site.join("n2"), site.join("n3")
+        n4, app, token = site.join("n4"), e.join("app", "proxy"), e.token("proxy")
+
+        def upgrade(member):
+            site.halt(member)
+            member.prefix = PREFIX
+            site.boot(member)
+            until(f"{member} is back", lambda: has_quorum(member))
+
+        def ctl(member, *words):
+            return subprocess.run([member.prefix / "bin/conclavectl", f"--endpoints=unix://{member.root}/admin.sock", *words],
+                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
+
+        def revokes(issuer, revoker):
+            client = e.client(f"client{len(e.hosts)}", issuer)
+            until(f"{client} is accepted", lambda: all(client.reaches(member) for member in members))
+            insist(lambda: revoker.ask("remove", name=client.name, client=True))
+            until(f"{client} is revoked", lambda: all(client.key_id() in member.revoked() for member in members))
+
+        until("a write", lambda: "OK" in ctl(n1, "put", "key", "kept"))
         upgrade(n1)
-        refuses("denied", "is void", lambda: insist(lambda: Host(e, "x").enroll(at(before, n1))))
-        app = e.join("app", "proxy", at(after, n1))
-        # The earlier release drops a key that no member has revoked, but not from the copy.
-        app.stop()
-        (app.dir / "revoked").write_text(app.read("revoked") + "5" * 64 + "\n")
-        (app.dir / "revoked.copy").write_text(app.read("revoked"))
-        expect("whether the copy counts", "keeps_revoked_copy" in n1.read("host.json"), True)
-        (app.dir / "host.json").write_text(json.dumps(json.loads(app.read("host.json")) | {"keeps_revoked_copy": True}))
-        until("the list is shorter", lambda: app.conclave("cert", "renew") and "5" * 64 not in app.revoked())
-        expect("whether the copy is stale", "5" * 64 in app.read("revoked.copy"), True)
-        app.prefix = Estate.CURRENT
-        app.conclave("cert", "renew")
-        expect("the copy after the upgrade", app.read("revoked.copy"), app.read("revoked"))
-        app.prefix = e.prefix
-        app.start()
-        # A member of each release misses a removal.
-        for absent, removed in ((n3, n4), (n1, e.join("n6"))):
-            if absent is n1:
-                upgrade(n2)
-                e.join("n7")
-            absent.stop()
-            insist(lambda r=removed, a=absent: (n2 if a is n1 else n1).ask("remove", name=r.name))
-            removed.stop()
-            absent.start()
-            token = e.token("proxy", at=absent)
-            e.join(f"after-{removed}", "proxy", at(token, absent))
-            for member in (n1, n2, n3):
-                until(f"{member} has it", lambda m=member, t=token, r=removed:
-                      t.split("_")[5] in m.registry()["tokens"] and r.key_id() in m.revoked() and kube.reaches(m))
+        for issuer, revoker in (n1, n2), (n2, n1):
+            insist(lambda m=issuer: m.ask("rotate"))
+            revokes(issuer, revoker)
+        for name, member, prefix in ("one", n1, earlier), ("two", n2, PREFIX):
+            host = Host(e, name)
+            host.prefix = prefix
+            insist(lambda h=host, m=member: h.enroll(at(token, m)))
+            host.conclave("cert", "renew")
+        # 0.4.0 must not take the upgraded member for an old one, or it refuses this.
+        removed = next(m["id"] for m in insist(lambda: n2.ask("members"))["members"] if m["name"] == "n4")
+        expect("what 0.4.0 has noted", (n2.registry().get("old_releases"), "notes_memberships" in n2.call(n1, "refresh")), (None, True))
+        until("a member of 0.4.0 removes another", lambda: re.search("removed from|not found", ctl(n2, "member", "remove", removed)))
+        until("its key is revoked", lambda: e.token() and all(n4.key_id() in member.revoked() for member in members))
+        site.halt(n4)
+
+        upgrade(n2)
+        upgrade(n3)
+        revokes(n3, n1)
+        until("a host of 0.4.0 is still served", lambda: app.conclave("cert", "renew") and app.reaches(n3))
+        until("the write is there", lambda: "kept" in ctl(n3, "get", "key"))
+
+
+@needs_driver
+def test_older_trustd_is_refused():
+    with Estate() as e:
+        n1, n2, _ = e.three()
+        token, (authority,) = e.token("proxy"), n1.registry()["authorities"]
+        claims = n1.call(n1, "ca", authority=authority)
+        del claims["takes_former_key"]
+        n2.member_stays = True
+        n2.stop()
+        with serves(n2, {"/v1/ca": json.dumps(claims), "/v1/sync": json.dumps({"now": int(time.time()), "links": True})}, port=e.port):
+            refuses("unverified", ADVICE, lambda: Host(e, "app").enroll(at(token, n2)))
+            expect("who has missed a change", insist(lambda: n1.ask("lifetime", lifetime_s=86400))["unreached"], ["n2"])
+            n1.wait_log(f"n2 runs Conclave 0.3.0 or earlier: {ADVICE}")

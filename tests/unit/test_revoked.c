@@ -139,11 +139,6 @@ Test(revoked, interrupted_updates_leave_the_old_or_the_new_list)
         int keys = (int)prng_below(&prng, ALL + 1), now, r;
         bool replaces = prng_below(&prng, 2) == 0;
 
-        if (prng_below(&prng, 5) == 0) { /* Release 0.3.0 installs a confirmed bundle. */
-            put(TRUST_REVOKED_FILE, "");
-            put(TRUST_HOST_FILE, "{}");
-            old = 0;
-        }
         renames_left = (int)prng_below(&prng, 5);
         r = install(keys, replaces);
         renames_left = -1;

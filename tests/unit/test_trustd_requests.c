@@ -52,7 +52,7 @@ Test(trustd_requests, a_mistyped_field_is_empty_but_present)
     struct request_options options;
 
     requests_decode_join(PARSE({"former_key" : null, "secret" : 1}), &in);
-    cr_expect(in.join.sends_former_key);
+    cr_expect_not(in.join.is_too_old);
     cr_expect_str_empty(in.join.former_key);
     cr_expect_str_empty(in.join.secret);
     requests_decode_token_create(PARSE({"uses" : "2"}), &in);

@@ -96,19 +96,6 @@ static int read_lines(int parent_fd, const char *path, int *ret_fd, struct buf *
     return 0;
 }
 
-/* A search is enough, because JSON escapes the quotes within a string. */
-static bool host_keeps_copy(const struct key_list_file *f)
-{
-    CLEANUP(freep) char *path =
-        xasprintf("%.*s/host.json", (int)(strrchr(f->path, '/') - f->path), f->path);
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    CLEANUP(closep) int fd = -1;
-    int r = read_text(f->parent_fd, path, &fd, &text);
-
-    return r < 0 ? r != -ENOENT
-                 : strstr((const char *)text.data, "\"" KEY_LIST_COPY_FIELD "\":") != NULL;
-}
-
 static int read_alone(const struct key_list_file *f, struct buf *ret, char **ret_error)
 {
     CLEANUP(closep) int fd = -1;
@@ -134,7 +121,7 @@ static int read_with_copy(const struct key_list_file *f, struct buf *ret, char *
     if (r < 0)
         return r;
     key_list_intersect(buf_bytes(&copy), buf_bytes(ret), &common);
-    if (common.len == copy.len || (f->kind == KEY_LIST_OF_HOST && !host_keeps_copy(f)))
+    if (common.len == copy.len)
         return 0;
     if (file_is_displaced(fd, path)) {
         *ret_error = xasprintf("%s keeps changing", f->path);

@@ -11,16 +11,11 @@
 #include "lib/util/buf.h"
 
 #define KEY_LIST_COPY_SUFFIX ".copy"
-#define KEY_LIST_COPY_FIELD "keeps_revoked_copy"
 #define KEY_LIST_ADVICE "Replace it with the file `revoked` of an intact member that has a quorum"
 
 enum { KEY_LIST_ID_CHARS = 64, KEY_LIST_LINE_BYTES = KEY_LIST_ID_CHARS + 1 };
 
-enum key_list_kind {
-    KEY_LIST_ALONE,
-    KEY_LIST_COPIED,
-    KEY_LIST_OF_HOST, /* the copy counts if host.json next to it has KEY_LIST_COPY_FIELD */
-};
+enum key_list_kind { KEY_LIST_ALONE, KEY_LIST_COPIED };
 
 struct key_list_file {
     const char *path;
