@@ -70,7 +70,7 @@ static json_t *copy_ca_hosts(const struct trustd *t)
 }
 
 /* A later member may have a removed one's name and address, so the list alone does not tell their keys
- * apart. But raftd gets every revoked key before the next read index (raftd/peer/revoked-keys.md), and keeps
+ * apart. But raftd gets every revoked key before the next read index (raftd/peer/README.md), and keeps
  * those that the trust directory lacks in its run directory, next to the admin socket. */
 static int read_relayed(struct trustd *t, struct trust_error *e)
 {

@@ -9,7 +9,7 @@
  * then on, each ready host has all that it needs on its disk, and finishes without the others.
  *
  * The progress is a->way_back, while a->step stays ADOPT_DONE. return_state.h names its states, and
- * return_next.h decides on each action. README.md in this folder has the tables.
+ * return_next.h decides on each action.
  */
 #ifndef CONCLAVE_ADMIN_ADOPT_RETURN_H
 #define CONCLAVE_ADMIN_ADOPT_RETURN_H

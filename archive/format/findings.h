@@ -1,5 +1,5 @@
 /* What a rehearsal has found. It is kept in the location, so all members report the same, and any
- * of them can continue. docs/reference/archive-format.md defines the object.
+ * of them can continue. README.md names the object.
  * Times are of the cluster's clock. */
 #ifndef CONCLAVE_ARCHIVE_FORMAT_FINDINGS_H
 #define CONCLAVE_ARCHIVE_FORMAT_FINDINGS_H

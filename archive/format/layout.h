@@ -1,7 +1,7 @@
 /*
  * The objects of a location: their names, and the small ones that are never encrypted. Hosts cannot
  * decrypt what they wrote, so all that resuming, listing and retention need is here. The format is
- * defined in docs/reference/archive-format.md. Functions that take an io_error return 0 or -1.
+ * defined in README.md. Functions that take an io_error return 0 or -1.
  */
 #ifndef CONCLAVE_ARCHIVE_FORMAT_LAYOUT_H
 #define CONCLAVE_ARCHIVE_FORMAT_LAYOUT_H

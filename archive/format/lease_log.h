@@ -1,4 +1,4 @@
-/* The content of a lease log, which docs/reference/archive-format.md defines. */
+/* The content of a lease log, which README.md defines. */
 #ifndef CONCLAVE_ARCHIVE_FORMAT_LEASE_LOG_H
 #define CONCLAVE_ARCHIVE_FORMAT_LEASE_LOG_H
 

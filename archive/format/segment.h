@@ -1,5 +1,5 @@
 /* The content of a segment: whole revisions, their times and their leases.
- * docs/reference/archive-format.md defines it. */
+ * README.md defines it. */
 #ifndef CONCLAVE_ARCHIVE_FORMAT_SEGMENT_H
 #define CONCLAVE_ARCHIVE_FORMAT_SEGMENT_H
 

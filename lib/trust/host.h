@@ -1,5 +1,5 @@
 /*
- * The trust directory of a host (see docs/reference/trust-files.md), and requests in the host's name.
+ * The trust directory of a host (see README.md), and requests in the host's name.
  * The functions block, may run while trustd does, and may be repeated after an interruption. Files that
  * root writes go to the owner of the directory.
  */
@@ -98,7 +98,7 @@ int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
 /* Deletes keys and certificates. */
 int trust_forget(const char *dir, struct trust_error *e);
 
-/* Sends an operation (docs/reference/trust-files.md) to this host's trustd if it has the CA. Otherwise, or
+/* Sends an operation (trustd/operations.c) to this host's trustd if it has the CA. Otherwise, or
  * if that cannot serve it, asks one member after another until a response is not to be retried.
  * A member on the other side of a split is passed over, and TRUST_REMOVED needs the word of half of them.
  * `timeout_ms` is for each. `request` is borrowed and may be NULL, as may `ret`. */

@@ -1,6 +1,6 @@
 /*
  * The decisions of a repair, without a clock or a connection, so that the simulator runs them as
- * raftd does. raftd/repair/safety.md has the argument for their safety.
+ * raftd does. raftd/repair/README.md has the argument for their safety.
  */
 #ifndef CONCLAVE_RAFTD_LOGS_REPAIR_RULES_H
 #define CONCLAVE_RAFTD_LOGS_REPAIR_RULES_H

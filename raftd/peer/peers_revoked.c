@@ -1,6 +1,6 @@
 /*
  * Passes revoked keys from member to member, so that one whose trustd is stopped or cut off refuses
- * them too. revoked-keys.md says why that is enough.
+ * them too. README.md says why that is enough.
  *
  * The set is that of the TLS contexts: the keys of this host's trust directory, and those that other
  * members have sent, which are kept in the run directory for gatewayd, and copied to member/revoked-keys

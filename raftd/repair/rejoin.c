@@ -1,4 +1,4 @@
-/* Sends PEER_REJOIN to all members until the leader grants it. safety.md has the safety argument. */
+/* Sends PEER_REJOIN to all members until the leader grants it. README.md has the safety argument. */
 #include "raftd/repair/rejoin.h"
 
 #include <assert.h>

@@ -7,8 +7,7 @@ usage: tests/lint/docs.py
 
 It checks the relative links of Markdown files, and each page of the manual that any file names by
 its path from the top, with or without an anchor. Error messages and alert rules do that.
-The packages install docs/ and examples/ without the pages for developers, so the other pages there may
-link only to each other.
+The packages install docs/ and examples/, so the pages there may link only to each other.
 """
 
 import collections
@@ -29,12 +28,10 @@ HEADING = re.compile(r"^#{1,6} +(.*?) *$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)(?: +\"[^\"]*\")?\)|^\[[^\]]+\]: +(\S+)", re.M)
 HAS_SCHEME = re.compile(r"[a-z][a-z0-9+.-]*:", re.I)
 NAMED_PAGE = re.compile(r"(?<![\w/.-])(docs/[\w/-]+\.md)(?:#([\w-]+))?")
-# debian/rules leaves these out of the package.
-FOR_DEVELOPERS = {f"docs/{name}.md" for name in ("decisions", "development", "releasing")}
 
 
 def is_installed(name):
-    return name.split("/")[0] in ("docs", "examples") and name not in FOR_DEVELOPERS
+    return name.split("/")[0] in ("docs", "examples")
 
 
 def source_files(top):
@@ -85,8 +82,8 @@ def references(name, text):
         yield prose.count("\n", 0, match.start()) + 1, target, anchor, True
 
 
-def check(top, may_lack=()):
-    """Returns the number of references, and a line for each that is broken. A file may name the pages in `may_lack`."""
+def check(top):
+    """Returns the number of references, and a line for each that is broken."""
     files = source_files(top)
     folders = {str(parent) for name in files for parent in pathlib.PurePosixPath(name).parents}
     texts = {name: (top / name).read_text(errors="replace") for name in files}
@@ -98,7 +95,7 @@ def check(top, may_lack=()):
             count += 1
             if (line, target, anchor, True) in found and is_installed(name) and not is_installed(target):
                 faults.append(f"{name}:{line}: {target} is not installed with the manual; name it in backticks instead")
-            elif target not in files and target not in folders and target not in may_lack:
+            elif target not in files and target not in folders:
                 faults.append(f"{name}:{line}: {target} does not exist")
             elif anchor and target in anchors and anchor not in anchors[target]:
                 faults.append(f"{name}:{line}: {target} has no heading #{anchor}")
@@ -108,7 +105,7 @@ def check(top, may_lack=()):
 def check_installed(directory):
     with tempfile.TemporaryDirectory() as scratch:
         shutil.copytree(directory, pathlib.Path(scratch, "docs"))
-        return check(pathlib.Path(scratch), may_lack=FOR_DEVELOPERS)
+        return check(pathlib.Path(scratch))
 
 
 def self_test():
@@ -117,14 +114,12 @@ def self_test():
         f"{manual}/a.md": "# A\n## The `x` flag's use\n## Twice\n## Twice\n```sh\n# comment\n[no](link.md)\n```\n",
         "README.md": f"[ok]({manual}/a.md#the-x-flags-use) [ok]({manual}/a.md#twice-1) [ok]({manual}) `[no](link.md)`\n"
                      f"[ok](https://example.org/{manual}/b.md)\n![bad](gone.png)\n[bad](#gone)\n[bad]: ../README.md\n",
-        f"{manual}/c.md": "[ok](a.md)\n[bad](../README.md)\n[bad](development.md)\n",
-        f"{manual}/development.md": "[ok](../README.md)\n",
+        f"{manual}/c.md": "[ok](a.md)\n[bad](../README.md)\n",
         "lib/x.c": f'"{manual}/a.md#twice"\n"{manual}/a.md#comment"\n/* {manual}/b.md */\n',
     }
     expected = ["README.md:3: gone.png does not exist", "README.md:4: README.md has no heading #gone",
                 "README.md:5: ../README.md does not exist",
-                *(f"{manual}/c.md:{line}: {target} is not installed with the manual; name it in backticks instead"
-                  for line, target in ((2, "README.md"), (3, f"{manual}/development.md"))),
+                f"{manual}/c.md:2: README.md is not installed with the manual; name it in backticks instead",
                 f"lib/x.c:2: {manual}/a.md has no heading #comment", f"lib/x.c:3: {manual}/b.md does not exist"]
     with tempfile.TemporaryDirectory() as scratch:
         for name, text in tree.items():

@@ -1,6 +1,6 @@
 /*
  * Applies the entry with which a restored or rescued cluster begins (lib/proto/recovery.h).
- * docs/decisions.md has the designs that were rejected.
+ * restore/README.md gives the reasons.
  *
  * - The revision jumps above all that clients may have seen, and the history is compacted there.
  * - Sessions end: leases with a short TTL, or with a key that is named after them, as in etcd's locks
