@@ -1,6 +1,6 @@
 /*
  * The requests that the commands send to trustd, and its responses. trustd/operations.c
- * describes the operations. Each decoder accepts NULL, and then returns an empty response.
+ * lists the operations. Each decoder accepts NULL, and then returns an empty response.
  */
 #ifndef CONCLAVE_ADMIN_JSON_TRUSTD_MESSAGES_H
 #define CONCLAVE_ADMIN_JSON_TRUSTD_MESSAGES_H

@@ -98,7 +98,7 @@ def run(build, program, pattern, path=None):
 
 def report(build, program, parts, omitted=()):
     if program in FORGOTTEN:
-        raise Failure(f"no program has {FILES[program][0]}; add one to tests/subdir.am, as tests/lib/README.md shows")
+        raise Failure(f"no program has {FILES[program][0]}; add one to tests/subdir.am, as tests/README.md shows")
     expect("names in EXHAUSTIVE without a test", set(EXHAUSTIVE.get(program, ())) - set(declared(program)), set())
     whole, errors = f"!({'|'.join(pattern_of(program, name) for name in omitted)})" if omitted else None, []
     for pattern in [pattern_of(program, name) for name in parts or ()] or [whole]:
