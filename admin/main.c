@@ -25,11 +25,13 @@ static const struct admin_command completion = {
 };
 
 static const struct ctl_command *const commands[] = {
-    &admin_init.cli,           &admin_join.cli,   &admin_leave.cli,  &admin_remove.cli,
-    &admin_renumber.cli,       &admin_reset.cli,  &admin_rescue.cli, &admin_backup.cli,
-    &admin_restore.cli,        &admin_secure.cli, &admin_adopt.cli,  &admin_token.cli,
-    &admin_cert.cli,           &admin_ca.cli,     &admin_status.cli, &admin_doctor.cli,
-    &admin_reset_password.cli, &admin_setup.cli,  &completion.cli,   NULL,
+    &admin_init.cli,   &admin_join.cli,     &admin_leave.cli,
+    &admin_remove.cli, &admin_renumber.cli, &admin_reset.cli,
+    &admin_rescue.cli, &admin_backup.cli,   &admin_restore.cli,
+    &admin_secure.cli, &admin_adopt.cli,    &admin_token.cli,
+    &admin_cert.cli,   &admin_ca.cli,       &admin_status.cli,
+    &admin_doctor.cli, &admin_clean.cli,    &admin_reset_password.cli,
+    &admin_setup.cli,  &completion.cli,     NULL,
 };
 
 static const struct admin_command top = {
@@ -37,13 +39,9 @@ static const struct admin_command top = {
 };
 
 static const struct ctl_command *const pod_commands[] = {
-    &admin_status.cli,
-    &admin_doctor.cli,
-    &admin_backup.cli,
-    &admin_rescue.cli,
-    &admin_pod_restore.cli,
-    &admin_reset_password.cli,
-    NULL,
+    &admin_status.cli, &admin_doctor.cli,      &admin_backup.cli,
+    &admin_rescue.cli, &admin_pod_restore.cli, &admin_reset_password.cli,
+    &admin_clean.cli,  &admin_reset.cli,       NULL,
 };
 
 static const struct admin_command pod_top = {
@@ -205,7 +203,9 @@ static int check_container(const char *command)
                    ? 0
                    : admin_fail(
                          "in a pod, a restore is a new release: install one with the Helm values restore.location and restore.to (docs/kubernetes.md)");
-    if (in_container("member") || (in_container("archive") && strcmp(command, "rescue") != 0))
+    /* The sidecar does not see the member's data. */
+    if (in_container("member") || (in_container("archive") && strcmp(command, "rescue") != 0 &&
+                                   strcmp(command, "clean") != 0 && strcmp(command, "reset") != 0))
         return 0;
     return admin_fail(
         "run this command in a member's own container: `kubectl exec POD -- conclave %s`", command);

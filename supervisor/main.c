@@ -359,7 +359,7 @@ static int answer(const struct settings *s, enum settings_action action)
     default:
         settings_print_usage(stdout);
         /* Scripts that were written for etcd search this output for a flag. */
-        if (!isatty(STDOUT_FILENO)) {
+        if (strcmp(program_invocation_short_name, "etcd") == 0) {
             putchar('\n');
             settings_print_help(stdout);
         }
@@ -484,6 +484,11 @@ static void run_help(int argc, char **argv)
     if (argc == 2 || *argv[2] == '-' || strcmp(argv[2], "help") == 0) {
         settings_print_usage(stdout);
         exit(EXIT_SUCCESS);
+    }
+    if (!admin_commands_have(argv[2]) && admin_commands_nearest(argv[2]) == NULL &&
+        strcmp(argv[2], "gateway") != 0 && strcmp(argv[2], "grpc-proxy") != 0) {
+        fprintf(stderr, "conclave: unknown command \"%s\"; see conclave --help\n", argv[2]);
+        exit(EXIT_FAILURE);
     }
     memmove(argv + 1, argv + 2, (size_t)(argc - 2) * sizeof(*argv));
     argv[argc - 1] = "--help";

@@ -30,7 +30,7 @@ extern const struct admin_command admin_status, admin_doctor, admin_reset_passwo
 
 extern const struct admin_command admin_init, admin_join, admin_leave, admin_remove, admin_rescue,
     admin_restore;
-extern const struct admin_command admin_renumber, admin_reset;
+extern const struct admin_command admin_renumber, admin_reset, admin_clean;
 extern const struct admin_command admin_secure, admin_backup, admin_setup;
 extern const struct admin_command admin_adopt, admin_pod_restore;
 extern const struct admin_command admin_token, admin_cert, admin_ca;

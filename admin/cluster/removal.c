@@ -86,3 +86,15 @@ void removal_ask_and_warn(const char *trust_dir)
                    e.text);
     removal_warn(&overview.removal);
 }
+
+void removal_ask_and_mention(const char *trust_dir)
+{
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct overview o;
+    struct trust_error e;
+
+    if (cluster_try_overview(trust_dir, OVERVIEW_MS, &pool, &o, &e) < 0 ||
+        o.removal.unrevoked.count + o.removal.hosts.count + o.removal.clients.count > 0)
+        admin_warn("some hosts or clients may still trust the former members; conclave status "
+                   "says what is left to do.");
+}

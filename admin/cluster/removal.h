@@ -12,5 +12,7 @@ char *removal_advise(const struct removal *removal);
 void removal_warn(const struct removal *removal);
 /* The same with the cluster's present state. For the end of a command, which it does not fail. */
 void removal_ask_and_warn(const char *trust_dir);
+/* One line instead, and none if the removal ends by itself. */
+void removal_ask_and_mention(const char *trust_dir);
 
 #endif

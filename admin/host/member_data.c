@@ -4,14 +4,62 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/file.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
+#include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/drift.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
+
+static const char *copy_dir(struct arena *pool, const char *dir)
+{
+    size_t len = strlen(dir);
+
+    while (len > 1 && dir[len - 1] == '/')
+        len--;
+    return pool_printf(pool, "%.*s", (int)len, dir);
+}
+
+int member_dirs_choose(struct arena *pool, const struct ctl_args *args, struct member_dirs *ret)
+{
+    CLEANUP(admin_settings_fini) struct admin_settings s = {0};
+    CLEANUP(freep) char *why = NULL;
+    const char *data = ctl_args_string(args, "data-dir"), *wal = ctl_args_string(args, "wal-dir");
+    bool has_config = admin_config_exists() && admin_settings_try(NULL, &s, &why) == 0;
+    const char *trust = "";
+
+    if (*data == '\0' && (ctl_args_given(args, "data-dir") || *wal != '\0'))
+        return admin_fail_usage("--data-dir is missing or empty");
+    if (*data == '\0' && why != NULL)
+        return admin_fail("%s. Correct that, or give --data-dir", why);
+    if (*data == '\0') {
+        data = has_config ? admin_setting(&s, "data-dir") : admin_path(ADMIN_STATE_DIR);
+        trust = admin_trust_dir(&s);
+    }
+    if (*wal == '\0' && has_config && paths_are_same_file(data, admin_setting(&s, "data-dir")))
+        wal = admin_setting(&s, "wal-dir");
+    *ret = (struct member_dirs){copy_dir(pool, data), copy_dir(pool, wal), copy_dir(pool, trust)};
+    return 0;
+}
+
+static bool is_locked(const char *dir, const char *name)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+
+    return fd >= 0 && flock(fd, LOCK_SH | LOCK_NB) < 0 && errno == EWOULDBLOCK;
+}
+
+bool member_data_is_locked(const char *data_dir, const char *wal_dir)
+{
+    return is_locked(data_dir, DATA_LOCK) || is_locked(data_dir, DATA_ETCD_DB) ||
+           (*wal_dir != '\0' && is_locked(wal_dir, "."));
+}
 
 bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
                            const char *address)
@@ -73,7 +121,7 @@ int member_data_check_unused(const char *data_dir)
     return lock_data(data_dir, &lock);
 }
 
-int member_data_set_aside(const char *data_dir, const char *wal_dir)
+int member_data_move_aside(const char *data_dir, const char *wal_dir)
 {
     CLEANUP(closep) int lock = -1;
 
@@ -81,7 +129,12 @@ int member_data_set_aside(const char *data_dir, const char *wal_dir)
     if (lock_data(data_dir, &lock) < 0 ||
         (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0))
         return -1;
-    if (move_aside(data_dir, DATADIR_TOP) < 0)
+    return move_aside(data_dir, DATADIR_TOP);
+}
+
+int member_data_set_aside(const char *data_dir, const char *wal_dir)
+{
+    if (member_data_move_aside(data_dir, wal_dir) < 0)
         return -1;
     drift_forget_data_dir(admin_path(ADMIN_STATE_DIR));
     return 0;

@@ -4,7 +4,23 @@
 
 #include <stdbool.h>
 #include "admin/json/trustd_messages.h"
+#include "lib/cli/ctl_flags.h"
 #include "lib/datadir/layout.h"
+
+#define MEMBER_DIRS_FLAGS(data_dir_usage)                                                          \
+    {.name = "data-dir", .type = CTL_FLAG_STRING, .initial = "", .usage = data_dir_usage},         \
+    {                                                                                              \
+        .name = "wal-dir", .type = CTL_FLAG_STRING, .initial = "",                                 \
+        .usage = "with --data-dir: the directory of the WAL, if that is elsewhere"                 \
+    }
+
+struct member_dirs {
+    const char *data, *wal, *trust; /* The last two may be "". */
+};
+/* By those flags, or else by this host's configuration. Reports a failure. */
+int member_dirs_choose(struct arena *pool, const struct ctl_args *args, struct member_dirs *ret);
+/* Whether a member, a proxy or etcd runs on either directory. */
+bool member_data_is_locked(const char *data_dir, const char *wal_dir);
 
 /* Whether the data is that of a current member in `list`. Data
  * that does not name its member yet counts if the list has a member at `address`. */
@@ -16,6 +32,8 @@ int member_data_check_dir(const char *data_dir);
 int member_data_check_unused(const char *data_dir);
 /* Moves the files of a stopped member or standby to set-aside-* on the same disk, and says where.
  * A second call completes an interrupted one. Reports a failure. */
+int member_data_move_aside(const char *data_dir, const char *wal_dir);
+/* The same, after which this host may bootstrap a cluster again. */
 int member_data_set_aside(const char *data_dir, const char *wal_dir);
 
 #endif

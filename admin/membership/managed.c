@@ -449,6 +449,24 @@ int managed_invite(const struct managed *m, json_t *object, const char *summary)
         summary, members, proxy);
 }
 
+int managed_invite_members(const struct managed *m, json_t *object, const char *summary)
+{
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *result = object;
+    const char *members;
+
+    if (admin_wants_json())
+        return managed_invite(m, TAKE(result), summary);
+    members = join_token_invite(m->trust_dir, TRUST_MEMBER, INVITED_MEMBERS, m->timeout_ms, &pool,
+                                result);
+    if (members == NULL)
+        return -1;
+    return admin_result(
+        TAKE(result),
+        "%s\nNext, run `conclave join` on each other member, and paste one of these secret tokens, which expire in 24 hours:\n%.*s",
+        summary, (int)strlen(members) - 1, members);
+}
+
 /* ---- the keys ---- */
 
 int managed_check_authority(const struct managed *m)
@@ -485,7 +503,6 @@ int managed_take_over(struct managed *m, const char *expel, json_t *result)
     FOR_EACH(name, names.items, names.count)
         texts_add(&pool, &expelled, *name);
     request = take_over_encode(&expelled);
-    admin_progress("Revoking the former members.");
     if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0)
         return -1;
     w = cluster_wait_begin(m->timeout_ms);

@@ -78,6 +78,8 @@ int managed_back_up(const struct managed *m);
 void managed_describe(const struct managed *m, json_t *result);
 /* Prints the command's result: `summary`, and new tokens with which other hosts join. Takes `object`. */
 int managed_invite(const struct managed *m, json_t *object, const char *summary);
+/* The same in a few lines, for a cluster that has its application hosts already. */
+int managed_invite_members(const struct managed *m, json_t *object, const char *summary);
 
 /* Fails unless this host has the CA key, which a rescue or restore needs. */
 int managed_check_authority(const struct managed *m);

@@ -1,13 +1,21 @@
 /*
  * `conclave reset`: makes a copy of a host a machine without a cluster, and leaves the original as it
  * is. The keys go last, because they show a repeated command that this is a copy.
+ * With --data-dir it only sets the data of a stopped member or proxy aside, and needs no root.
  */
+#include <errno.h>
+#include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/cluster/placement.h"
+#include "admin/host/member_data.h"
+#include "admin/host/system.h"
 #include "admin/json/trustd_messages.h"
 #include "admin/membership/leave.h"
+#include "lib/settings/drift.h"
+#include "lib/util/fs/tree.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { OVERVIEW_MS = 3000 };
@@ -42,8 +50,8 @@ static int drop_keys(const struct managed *m, bool original_responds)
     if (!original_responds && m->host.has_authority) {
         if (trust_keep_aside(m->trust_dir, &aside, &e) < 0)
             return admin_fail("%s", e.text);
-        admin_progress("The keys are kept in %s. They include the CA key, so delete them once you "
-                       "know that %s runs elsewhere.",
+        admin_progress("The keys are kept in %s. They include the CA key, so delete them with "
+                       "`conclave clean` once you know that %s runs elsewhere.",
                        aside, m->host.name);
     }
     return managed_forget(m);
@@ -69,12 +77,12 @@ static int check_is_copy(const struct managed *m, const struct placement *s, boo
                                      m->host.name);
 }
 
-static int run(const struct ctl_args *args)
+static int reset_copy(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(placement_fini) struct placement s = {0};
 
-    if (managed_open(&m, args) < 0)
+    if (admin_lock_host() < 0 || managed_open(&m, args) < 0)
         return -1;
     if (!m.has_config && !m.is_enrolled)
         return managed_forget(&m) < 0
@@ -101,7 +109,71 @@ static int run(const struct ctl_args *args)
                         m.host.name);
 }
 
+static int reset_keyspace(const char *data_dir)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, data_dir);
+    CLEANUP(freep) char *first = xasprintf("%s/" DATA_MEMBER "/" DATA_DB_CORRUPT, data_dir);
+    CLEANUP(freep) char *aside = tree_unused_path(first);
+
+    if (rename(db, aside) < 0)
+        return admin_fail_path(db, errno);
+    admin_changed(true);
+    return admin_result(json_object(), "The keyspace is kept in %s. The next start rebuilds it.",
+                        aside);
+}
+
+/* The record of a bootstrap stays unless --new-cluster says otherwise, since most emptied members are
+ * to join their cluster again. */
+static int reset_data(const struct ctl_args *args)
+{
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    bool is_new = ctl_args_bool(args, "new-cluster"), is_part = ctl_args_bool(args, "keyspace");
+    struct member_dirs dirs;
+    bool is_used;
+
+    if (!ctl_args_given(args, "data-dir"))
+        return admin_fail_usage("--data-dir is missing");
+    if (is_new && is_part)
+        return admin_fail_usage("--new-cluster and --keyspace exclude each other");
+    if (member_dirs_choose(&pool, args, &dirs) < 0)
+        return -1;
+    if (member_data_is_locked(dirs.data, dirs.wal))
+        return admin_fail("a member or proxy runs on %s; stop it first", dirs.data);
+    is_used = datadir_use_of(dirs.data) != DATADIR_UNUSED || wal_dir_has_segments(dirs.wal);
+    if (is_used && admin_confirm(ctl_args_bool(args, "yes") || !isatty(STDIN_FILENO),
+                                 "The %s in %s will be set aside.", is_part ? "keyspace" : "data",
+                                 dirs.data) < 0)
+        return -1;
+    if (is_part)
+        return member_data_check_unused(dirs.data) < 0 ? -1 : reset_keyspace(dirs.data);
+    if (member_data_move_aside(dirs.data, dirs.wal) < 0)
+        return -1;
+    if (is_new)
+        drift_forget_data_dir(dirs.data);
+    admin_changed(is_used || is_new);
+    return admin_result(json_object(), "%s %s.", dirs.data,
+                        is_used ? "is ready for a start without data" : "has no data to set aside");
+}
+
+static int run(const struct ctl_args *args)
+{
+    admin_changed(false);
+    return in_pod() || ctl_args_given(args, "data-dir") || ctl_args_given(args, "wal-dir") ||
+                   ctl_args_bool(args, "new-cluster") || ctl_args_bool(args, "keyspace")
+               ? reset_data(args)
+               : reset_copy(args);
+}
+
 static const struct ctl_flag flags[] = {
+    MEMBER_DIRS_FLAGS("only set aside the data of the stopped member or proxy in this directory"),
+    {.name = "new-cluster",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "with --data-dir: also let this host bootstrap a cluster again"},
+    {.name = "keyspace",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "with --data-dir: keep the WAL, from which the keyspace is then rebuilt"},
     {.name = "this-is-a-copy",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
@@ -115,13 +187,13 @@ static const struct ctl_flag flags[] = {
 const struct admin_command admin_reset = {
     .cli =
         {.use = "reset",
-         .summary = "Make a cloned machine forget the host that it was copied from",
+         .summary = "Empty a stopped member, or make a cloned machine forget its original",
          .description =
-             "Stops the units, sets the data and the configuration aside, and drops "
-             "the keys. The cluster and\nthe original are not changed. Refuses unless "
-             "the original responds, since a host that has moved\nlooks like a copy; for that, see conclave renumber --help.",
+             "With --data-dir, it sets the data there aside, and changes nothing else.\n\n"
+             "Without that flag, it is for a clone: it stops the units, sets the data and the configuration\n"
+             "aside, and drops the keys. The cluster and the original are not changed. It refuses unless the\n"
+             "original responds, since a host that has moved looks like a copy; see conclave renumber --help.",
          .flags = flags},
     .run = run,
-    .changes_host = true,
     .runs_on_copy = true,
 };

@@ -21,11 +21,12 @@
 #include "lib/util/clock.h"
 #include "lib/trust/presence.h"
 #include "lib/util/process/pod.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE "force-new-cluster"
 #define KEEP_OFF_MANAGED                                                                           \
-    "Keep the former members off. To bring them back, start one at a time and join it again before the next: a majority of them is a second cluster, even if it reaches this host, and acknowledges writes that will be lost."
+    "Keep the former members off, and start one at a time to join it again: a majority of them would be a second cluster."
 #define KEEP_OFF "Keep the other members stopped: a majority of them would be a second cluster."
 
 #define KEEP_OFF_AUTOMATIC                                                                         \
@@ -310,6 +311,11 @@ static int force_in_pod(const struct managed *m, const struct ctl_args *args)
         request_rescue(m->data_dir, &member) < 0)
         return -1;
     admin_changed(true);
+    if (*ctl_args_string(args, "name") != '\0')
+        return admin_result(
+            json_pack("{ss}", "name", name),
+            "%s becomes the only member if it starts within six minutes. Next, delete its pod and this copy, but not the claim.",
+            name);
     return admin_result(
         json_pack("{ss}", "name", name),
         "The container restarts now, with %s as the only member. `kubectl exec %s -- conclave status` shows when it serves.",
@@ -334,14 +340,37 @@ static char *list_expelled(const struct managed *m, const struct ctl_args *args)
     return (char *)list.data;
 }
 
+/* The chart derives these variables from the pod's name, and a copy of a pod has another one. */
+static int take_name(const char *name)
+{
+    static const char *const variables[] = {"CONCLAVE_INITIAL_ADVERTISE_PEER_URLS",
+                                            "CONCLAVE_ADVERTISE_CLIENT_URLS", "CONCLAVE_NAME"};
+    const char *own = getenv("CONCLAVE_NAME");
+
+    if (!in_pod() || own == NULL)
+        return admin_fail_usage("--name is only for a copy of a member's pod");
+    FOR_EACH(variable, variables, ARRAY_LEN(variables)) {
+        const char *old = getenv(*variable), *scheme = old != NULL ? strstr(old, "://") : NULL;
+        const char *host = scheme != NULL ? scheme + strlen("://") : old;
+        CLEANUP(freep) char *value = NULL;
+
+        if (host == NULL || !starts_with(host, own))
+            continue;
+        value = xasprintf("%.*s%s%s", (int)(host - old), old, name, host + strlen(own));
+        setenv(*variable, value, 1);
+    }
+    return 0;
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(freep) char *summary = NULL, *expelled = NULL;
     json_auto_t *result = json_object();
+    const char *name = ctl_args_string(args, "name");
     bool grows;
 
-    if (managed_open(&m, args) < 0)
+    if ((*name != '\0' && take_name(name) < 0) || managed_open(&m, args) < 0)
         return -1;
     if (!m.settings.is_member || !datadir_has_data(m.data_dir, m.wal_dir))
         return admin_fail("this host has no member's data; run this command on a surviving member, "
@@ -365,13 +394,15 @@ static int run(const struct ctl_args *args)
     if (restart(&m, false) < 0 || managed_wait_alone(&m, grows) < 0 || managed_serve(&m, false) < 0)
         return -1;
     summary = xasprintf("%s serves %s.\n%s", admin_setting(&m.settings, "name"),
-                        grows ? "again" : "as the only member. Add members again soon",
+                        grows                   ? "again"
+                        : m.settings.is_managed ? "as the only member"
+                                                : "as the only member. Add members again soon",
                         advise_on_others(&m));
     if (m.settings.is_managed) {
-        if (managed_invite(&m, TAKE(result), summary) < 0)
+        if (managed_invite_members(&m, TAKE(result), summary) < 0)
             return -1;
         fflush(stdout);
-        removal_ask_and_warn(m.trust_dir);
+        removal_ask_and_mention(m.trust_dir);
         return 0;
     }
     return admin_result(json_pack("{ss}", "name", admin_setting(&m.settings, "name")), "%s",
@@ -385,6 +416,8 @@ static const struct ctl_flag flags[] = {
      .usage =
          "continue even if a majority responds, another member's data is as new or newer, or the keyspace is corrupt"},
     GUARD_FLAG,
+    MANAGED_FLAG_TEXT("name",
+                      "in a copy of a pod whose member does not start: the name of that pod"),
     ADMIN_FLAG_TIMEOUT("2m"),
     ADMIN_FLAG_YES,
     {0},

@@ -143,6 +143,7 @@ static int replace_data(const struct managed *m, const struct restore_source *so
         return -1;
     data.data_dir = m->data_dir;
     data.wal_dir = m->wal_dir;
+    data.hides_summary = true;
     data.config_file = admin_path(ADMIN_CONFIG);
     return restore_data_lock(&data) < 0 ? -1 : restore_data_replace(&data, &member, stderr);
 }
@@ -183,10 +184,10 @@ static char *advise_without_settings(const struct restore_source *source, const 
         return xstrdup("");
     if (*cluster_id == '\0' || source->has_other_ca)
         return xasprintf(
-            "\n\nOff-host backups are off. If you keep this %s, set them up; see conclave backup --help.",
+            "\nOff-host backups are off. If you keep this %s, set them up; see conclave backup --help.",
             source->has_other_ca ? "host's CA" : "cluster");
     return xasprintf(
-        "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
+        "\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
         cluster_id);
 }
 
@@ -204,7 +205,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     if (access_check(settings, admin_socket(&m->settings), &err) == 0)
         return xstrdup(" Off-host backups continue.");
     return xasprintf(
-        "\n\nOff-host backups do NOT continue; see --continue in conclave backup --help. %s",
+        "\nOff-host backups do NOT continue; see --continue in conclave backup --help. %s",
         (const char *)err.data);
 }
 
@@ -222,7 +223,7 @@ static int run(const struct ctl_args *args)
     CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
     int64_t bump = ctl_args_int(args, "bump-revision");
     json_auto_t *result = NULL;
-    bool yes = ctl_args_bool(args, "yes");
+    bool yes = ctl_args_bool(args, "yes"), has_new_ca;
 
     if (!access_is_bucket(source.name) && strcmp(source.name, "-") != 0 &&
         owner_stat(AT_FDCWD, source.name, &(struct stat){0}) < 0)
@@ -246,6 +247,8 @@ static int run(const struct ctl_args *args)
         return -1;
     result = json_pack("{sb sb so*}", "ca_restored", source.authority != NULL, "ca_unrelated",
                        source.has_other_ca, "fetched", verbatim_encode(source.fetched.verbatim));
+    has_new_ca = source.authority == NULL &&
+                 (!m.is_enrolled || source.has_other_ca || ctl_args_bool(args, "new-ca"));
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL && !m.is_enrolled
              ? restore_ca_install(&m, source.authority, source.fetched.cluster_id)
@@ -256,10 +259,10 @@ static int run(const struct ctl_args *args)
         return -1;
     advice = advise(&m, &source);
     summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);
-    if (managed_invite(&m, TAKE(result), summary) < 0)
+    if ((has_new_ca ? managed_invite : managed_invite_members)(&m, TAKE(result), summary) < 0)
         return -1;
     fflush(stdout);
-    removal_ask_and_warn(m.trust_dir);
+    removal_ask_and_mention(m.trust_dir);
     /* The first warning has scrolled away by now. */
     if (source.has_other_ca)
         restore_ca_warn_unrelated(source.fetched.timeline);

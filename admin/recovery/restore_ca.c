@@ -143,12 +143,12 @@ static void put_key_warning(struct buf *b, const struct offsite_settings *s,
     if (flags.len > 0)
         buf_appendf(
             b,
-            "\n\nWARNING: these keys in the command below come from the location, and were NOT verified with --identity. Whoever can write to the location could have added them, so remove each key that you do not know:%.*s",
+            "\nWARNING: these keys in the command below come from the location, and were NOT verified with --identity. Whoever can write to the location could have added them, so remove each key that you do not know:%.*s",
             (int)flags.len, (const char *)flags.data);
     if (s->recipient_count == 0)
         buf_appendf(
             b,
-            "\n\nWARNING: the settings in the location name no encryption key. Add --encrypt-to to the command below.");
+            "\nWARNING: the settings in the location name no encryption key. Add --encrypt-to to the command below.");
 }
 
 static bool needs_variables(const struct restore_source *source)
@@ -216,17 +216,19 @@ char *restore_ca_advise(const struct managed *m, const struct restore_source *so
         &b,
         " The CA is restored, and the former members are revoked.\nApplication hosts and standbys ");
     if (list_members(authority, &others))
-        buf_appendf(&b, "follow by themselves.");
+        buf_appendf(
+            &b,
+            "follow by themselves. One that does not has to join again, with a token from conclave token create.");
     else
         buf_appendf(
             &b,
-            "follow once a new member has a former one's address. Otherwise, run on each:\n\n    conclave renumber %s=%s",
+            "follow once a new member has a former one's address. Otherwise, run on each:\n    conclave renumber %s=%s",
             m->host.name, m->host.address);
     if (read_settings(source, &s)) {
         put_key_warning(&b, &s, &source->fetched.own_recipients);
         buf_appendf(
             &b,
-            "\n\nOff-host backups are off. Unless this is a drill, resume them%s:\n\n    conclave backup",
+            "\nOff-host backups are off. Unless this is a drill, resume them%s:\n    conclave backup",
             needs_variables(source) ? ", with the AWS_* variables set" : "");
         put_resumption(&b, &s, source);
     }

@@ -207,7 +207,9 @@ static int build_member(const struct restore_data *r, const struct restore_membe
     text = restore_data_rename((const char *)report.data, r->backup, r->name);
     if (status != 0 && admin_wants_json())
         return admin_fail("%s", text);
-    admin_progress("%s", text);
+    for (char *rest = text, *line; (line = strsep(&rest, "\n")) != NULL;)
+        if (!r->hides_summary || !starts_with(line, "restored "))
+            admin_progress("%s", line);
     return status != 0 ? -1 : 0;
 }
 

@@ -16,6 +16,7 @@ struct restore_source;
 struct restore_data {
     const char *data_dir, *wal_dir; /* `wal_dir` is the setting, and may be "". */
     const char *config_file;        /* Its group names the owner of a new directory. May be NULL. */
+    bool hides_summary;             /* Only the warnings of conclave-restore are shown. */
 
     /* May veto the restore once the new cluster's ID is known, and reports why. May be NULL. */
     int (*check)(const struct restore_data *r, uint64_t cluster_id);

@@ -12,6 +12,7 @@
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/host/member_data.h"
 #include "admin/host/system.h"
 #include "admin/membership/managed.h"
 #include "admin/offsite/access.h"
@@ -212,14 +213,6 @@ static char *read_file_setting(const char *path, const char *name)
     return TAKE(layer.values[settings_find(name)].text);
 }
 
-static bool is_in_use(const char *data_dir)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_LOCK, data_dir);
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-    return fd >= 0 && flock(fd, LOCK_SH | LOCK_NB) < 0 && errno == EWOULDBLOCK;
-}
-
 /* The member may have flags, variables and a working directory that this command cannot see. So its
  * data directory is known only from an absolute path in its file, or because it is running there. */
 static bool is_data_dir_known(const struct restore *r, const struct admin_settings *member)
@@ -228,7 +221,7 @@ static bool is_data_dir_known(const struct restore *r, const struct admin_settin
     CLEANUP(freep) char *dir = read_file_setting(file, "data-dir");
 
     if (paths_are_same_file(file, admin_path(ADMIN_CONFIG)) &&
-        is_in_use(admin_setting(member, "data-dir")))
+        member_data_is_locked(admin_setting(member, "data-dir"), ""))
         return true;
     return dir != NULL && *dir == '/' && !paths_are_same_file(dir, r->data.data_dir) &&
            (access(admin_path(ADMIN_ENVIRONMENT), R_OK) == 0 || errno == ENOENT);

@@ -3,7 +3,6 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include <sys/statvfs.h>
 #include "admin/adopt/return_describe.h"
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
@@ -85,7 +84,7 @@ static void check_proxy(struct checkup *d)
                     problem != NULL ? problem : "this host's proxy responds");
     if (d->host->settings.is_managed && !d->host->settings.is_member)
         f->advice =
-            "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, join this host again, with a token of the cluster that it is to serve (docs/proxies.md).";
+            "See `systemctl status conclave-proxy`. If that names another cluster, join this host again, with a token of the cluster that it is to serve (docs/proxies.md).";
 }
 
 static void check_former_members(struct checkup *d)
@@ -126,13 +125,6 @@ static void check_open_proxy(struct checkup *d)
     }
 }
 
-static bool has_less_free(const char *dir, uint64_t bytes)
-{
-    struct statvfs fs;
-
-    return statvfs(dir, &fs) == 0 && (uint64_t)fs.f_bavail * fs.f_frsize < bytes;
-}
-
 static void check_renewal(struct checkup *d)
 {
     const struct host_survey *s = d->host;
@@ -142,7 +134,7 @@ static void check_renewal(struct checkup *d)
 
     if (!s->settings.is_managed)
         return;
-    if (has_less_free(dir, TRUST_FREE_BYTES_MIN))
+    if (status_has_less_free(dir, TRUST_FREE_BYTES_MIN))
         checkup_add(
             d, GRADE_WARNING, 1,
             "the disk of %s is full, so this host can store neither a new certificate nor a revocation",
@@ -238,7 +230,7 @@ static void check_own_disk(struct checkup *d)
     if (!d->host->settings.is_member || (own != NULL && facts_disk_free(own->page, "data") >= 0))
         return;
     FOR_EACH(name, settings, ARRAY_LEN(settings))
-        if (has_less_free(admin_setting(&d->host->settings, *name), DISK_FULL_BYTES))
+        if (status_has_less_free(admin_setting(&d->host->settings, *name), DISK_FULL_BYTES))
             checkup_add(d, GRADE_FAILED, 0, "this host's %s: its disk is full", *name)->advice =
                 cause_advice(CAUSE_DISK_FULL);
 }
@@ -258,8 +250,8 @@ static const struct check checks_of_causes[] = {
      */
     {"way-back", .run = check_way_back,
      .advice = "Settle this first: it can be the cause of the other failures."},
-    /* Fails if this host's member has stopped because its [Raft log has
-     * forked](../repair.md#a-forked-log). */
+    /* Fails if this host's member has stopped because its [data
+     * differs](../repair.md#a-forked-log). */
     {"data", .run = check_fork,
      .advice = "Decide which side has the right data before you change anything (docs/repair.md)."},
     /* Warns if this host has followed a [rescue](../managed-clusters.md#after-a-split), but the
@@ -324,7 +316,7 @@ static const struct check checks_of_host[] = {
     /* Warns if this host's proxy does not respond, or has no member that it can use. */
     {"proxy", .run = check_proxy,
      .advice =
-         "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, and this host is to serve that one, stop the proxy, delete /var/lib/conclave_proxy/proxy/cluster, and start it again (docs/proxies.md)."},
+         "See `systemctl status conclave-proxy`. If that names another cluster, and this host is to serve that one, do what that message says (docs/proxies.md)."},
     /* Warns if this host's managed certificate cannot be renewed: `conclave-trust` does not run,
      * its disk is full, or its requests to the cluster's CA fail. */
     {"renewal", .run = check_renewal,
@@ -406,6 +398,7 @@ static int examine(struct checkup *d, struct host_survey *s)
                                                .skip_verify = files->skip_verify},
                           &a.tls, &why);
     a.visit.access.timeout_ms = s->args.timeout_ms;
+    status_note_full_disk(s);
     visit_endpoints(&a.visit);
     visit_members(&a.visit);
     checkup_run(d, checks_of_causes);

@@ -8,6 +8,7 @@
 #include "admin/status/status_survey.h"
 #include "lib/offsite/status.h"
 #include "lib/survey/causes.h"
+#include "lib/survey/condition.h"
 #include "lib/survey/offsite.h"
 #include "lib/survey/survey_json.h"
 #include "lib/survey/verdict.h"
@@ -16,7 +17,7 @@
 #include "lib/util/text/progress_text.h"
 #include "lib/util/xmalloc.h"
 
-enum { COLUMNS = 7, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8 };
+enum { COLUMNS = 8, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8 };
 
 static void put_time(struct buf *b, int64_t when)
 {
@@ -40,8 +41,8 @@ static void put_time(struct buf *b, int64_t when)
 
 static char *cell(const struct survey_member *m, size_t column)
 {
-    static const char *const titles[COLUMNS] = {"NAME", "ADDRESS", "ROLE",     "STATE",
-                                                "LAG",  "VERSION", "DISK FREE"};
+    static const char *const titles[COLUMNS] = {"NAME", "ADDRESS", "ROLE",      "STATE",
+                                                "LAG",  "VERSION", "DISK FREE", "REASON"};
     struct label version;
 
     if (m == NULL)
@@ -55,30 +56,40 @@ static char *cell(const struct survey_member *m, size_t column)
     case 2:
         return xstrdup(survey_role_name(m));
     case 3:
-        return xstrdup(survey_state_name(m->state));
+        return xstrdup(condition_of_member(m).name);
     case 4:
         return m->lag >= 0 ? xasprintf("%" PRId64, m->lag) : xstrdup("-");
     case 5:
         return xstrdup(*version.text != '\0' ? version.text : "-");
-    default:
+    case 6:
         return facts_disk_free(m->facts, "data") >= 0 ? size_text(facts_disk_free(m->facts, "data"))
                                                       : xstrdup("-");
+    default:
+        return xstrdup(condition_of_member(m).reason);
     }
 }
 
-/* Row 0 has the titles. */
+/* Row 0 has the titles. The last column is left out where it has nothing to say. */
+static size_t count_columns(const struct survey *s, size_t row)
+{
+    for (size_t i = 0; i < s->member_count; i++)
+        if ((row == 0 || row == i + 1) && condition_of_member(&s->members[i]).reason[0] != '\0')
+            return COLUMNS;
+    return COLUMNS - 1;
+}
+
 static void put_table(struct buf *b, const struct survey *s)
 {
     int widths[COLUMNS] = {0};
 
     for (int pass = 0; pass < 2; pass++)
         for (size_t row = 0; row <= s->member_count; row++)
-            for (size_t column = 0; column < COLUMNS; column++) {
+            for (size_t column = 0, count = count_columns(s, row); column < count; column++) {
                 CLEANUP(freep) char *text = cell(row > 0 ? &s->members[row - 1] : NULL, column);
 
                 if (pass == 0)
                     widths[column] = MAX(widths[column], (int)strlen(text) + 2);
-                else if (column + 1 < COLUMNS)
+                else if (column + 1 < count)
                     buf_appendf(b, "%-*s", widths[column], text);
                 else
                     buf_appendf(b, "%s\n", text);

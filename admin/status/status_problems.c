@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <strings.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_describe.h"
@@ -33,6 +34,22 @@ char *status_proxy_problem(const struct host_survey *s)
 bool status_is_own_member(const struct host_survey *s, const struct survey_member *m)
 {
     return s->settings.is_member && strcmp(m->name, admin_setting(&s->settings, "name")) == 0;
+}
+
+bool status_has_less_free(const char *dir, uint64_t bytes)
+{
+    struct statvfs fs;
+
+    return statvfs(dir, &fs) == 0 && (uint64_t)fs.f_bavail * fs.f_frsize < bytes;
+}
+
+void status_note_full_disk(struct host_survey *s)
+{
+    FOR_EACH(m, s->cluster.members, s->cluster.member_count)
+        if (status_is_own_member(s, m) && facts_disk_free(m->facts, "data") < 0)
+            m->has_full_disk =
+                status_has_less_free(admin_setting(&s->settings, "data-dir"), DISK_FULL_BYTES) ||
+                status_has_less_free(admin_setting(&s->settings, "wal-dir"), DISK_FULL_BYTES);
 }
 
 static bool is_hidden(const char *dir)
@@ -66,9 +83,9 @@ char *status_fork_problem(const struct host_survey *s)
 
     if (!s->settings.is_member || *dir != '/' || !datadir_has(dir, DATA_MEMBER "/" DATA_FORKED))
         return NULL;
-    return xasprintf("this host's member has stopped, because its log has forked: %s/" DATA_MEMBER
-                     "/" DATA_FORKED " says how to continue",
-                     dir);
+    return xasprintf("this host's member has stopped, because its data differs from that of other "
+                     "members; %s says how to continue",
+                     host_or_pod("its log", POD_LOGS));
 }
 
 const struct source *status_trust_failure(const struct host_survey *s,
@@ -163,6 +180,7 @@ void status_assess(struct host_survey *s)
         problems_add_text(cluster, STATUS_DEGRADED, s->conflict);
     if (fork != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, fork);
+    status_note_full_disk(s);
     problems_of_cluster(cluster, "its client URL cannot be reached");
     assess_unjoined(s);
     if (data != NULL)

@@ -6,6 +6,9 @@
 
 /* Fills the verdict and the problems of the survey. */
 void status_assess(struct host_survey *s);
+bool status_has_less_free(const char *dir, uint64_t bytes);
+/* A member that cannot start for lack of space has no metrics to say so, but its host can see it. */
+void status_note_full_disk(struct host_survey *s);
 /* Why this host's proxy does not serve, or NULL; free(). */
 char *status_proxy_problem(const struct host_survey *s);
 /* If this host's member is down and its data is missing, a text that says so, else NULL; free(). */

@@ -1,6 +1,6 @@
 // The cluster's status as /conclave/status reports it (docs/reference/status-api.md), and the cells that show a member.
 import {ApiError, call, get} from './api.js';
-import {showName} from './bytes.js';
+import {parse, show, showName} from './bytes.js';
 import {badge, h, meter} from './dom.js';
 import {count, latency, size} from './units.js';
 
@@ -11,6 +11,8 @@ import {count, latency, size} from './units.js';
  * @property {string} [plannedName] what was typed in this browser when it was added
  * @property {'leader' | 'voter' | 'learner'} role
  * @property {string} state
+ * @property {'up' | 'catching up' | 'repairing' | 'no quorum' | 'down'} [condition] A proxy may relay a member of 0.4.0, which lacks it.
+ * @property {string} [reason]
  * @property {boolean} available
  * @property {number} [lag]
  * @property {string} [version]
@@ -74,12 +76,19 @@ function quotaCell({db_bytes_in_use: used, quota_bytes: quota}) {
   return [size(used), meter(used / quota, used / quota < 0.8 ? 'info' : 'warning'), h('span', {class: 'muted'}, size(quota))];
 }
 
+/** @param {Member} member @returns {import('./dom.js').Child} */
+function stateCell({state, condition, reason, available}) {
+  const isWaiting = condition === 'catching up' || condition === 'repairing' || state === 'not started';
+  const tone = isWaiting ? 'warning' : available && condition !== 'no quorum' ? 'ok' : 'failure';
+  return [badge(tone, condition ?? state), reason && h('div', {class: 'muted'}, show(parse(reason)))];
+}
+
 /** @type {Record<string, (member: Member) => import('./dom.js').Child>} by the column's name, as `table` takes it */
 export const MEMBER_CELLS = {
   'Member': (m) => h('strong', {}, nameOf(m)),
   'ID': (m) => h('code', {class: 'whole'}, m.id),
   'Role': (m) => m.role === 'leader' ? badge('info', 'leader') : m.role,
-  'State': (m) => badge(m.available ? 'ok' : m.state === 'not started' ? 'warning' : 'failure', m.state),
+  'State': stateCell,
   'URLs': (m) => [...m.client_urls ?? [], ...m.peer_urls ?? []].map((url) =>
     h('div', {class: 'mono'}, url, m.peer_urls?.includes(url) && h('span', {class: 'muted'}, ' peer'))),
   'Version': (m) => known(m.version, String),

@@ -17,14 +17,13 @@ static char *segments_aside(const char *wal_dir)
                      wal, wal);
 }
 
-/* The WAL goes first, since wal-dir may be inside member/. */
 char *advice_set_aside(const char *data_dir, const char *wal_dir)
 {
     CLEANUP(freep) char *data = advice_path(data_dir);
-    CLEANUP(freep) char *segments = segments_aside(wal_dir);
+    CLEANUP(freep) char *wal = *wal_dir != '\0' ? advice_path(wal_dir) : xstrdup("");
 
-    return xasprintf("%smv %s/" DATA_MEMBER " \"$(mktemp -d %s/" DATA_SET_ASIDE "XXXXXX)\"",
-                     segments, data, data);
+    return xasprintf("conclave reset --data-dir=%s%s%s", data, *wal != '\0' ? " --wal-dir=" : "",
+                     wal);
 }
 
 char *advice_move_wal(const char *from, const char *wal_dir)

@@ -6,7 +6,6 @@
 #include <string.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/util/cluster/advice.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/fs/same_file.h"
@@ -93,22 +92,18 @@ bool drift_records_bootstrap(const struct settings *s)
 static char *refuse_bootstrap(const struct settings *s)
 {
     const char *data_dir = settings_text(s, "data-dir");
-    CLEANUP(freep) char *path = record_path(s), *before = NULL, *command = NULL, *word = NULL;
+    CLEANUP(freep) char *path = record_path(s), *before = NULL, *command = NULL;
 
     if (path == NULL || settings_are_proxy(s) || datadir_has_data(data_dir, ""))
         return NULL;
     before = read_record(path);
-    word = advice_path(path);
-    if (before != NULL)
-        command = xasprintf("mv %s %s.old", word, word);
-    else if (datadir_has_data(s->state_dir, ""))
-        command = advice_set_aside(s->state_dir, "");
-    else
+    if (before == NULL && !datadir_has_data(s->state_dir, ""))
         return NULL;
+    command = advice_set_aside(s->state_dir, "");
     return xasprintf(
         "this host's member had its data in %s, and %s has none: mount the disk, "
         "correct data-dir, move the data there, or restore a backup. To start an empty "
-        "cluster instead, run `%s`",
+        "cluster instead, run `%s --new-cluster`",
         before != NULL ? before : s->state_dir, data_dir, command);
 }
 

@@ -18,13 +18,13 @@ enum { HELP_COLUMNS = 100 };
 
 void settings_print_usage(FILE *out)
 {
-    fputs("Usage:\n"
-          "  conclave [flags]              Run a member, with etcd's flags or --config-file.\n",
-          out);
+    fputs(
+        "Usage: see \"conclave help COMMAND\" for each, and \"conclave help flags\" for a member's flags.\n"
+        "  conclave [flags]              Run a member, with etcd's flags or --config-file.\n",
+        out);
     admin_commands_print(out);
     fputs("  conclave gateway start        Forward TCP connections to the members.\n"
-          "  conclave grpc-proxy start     Run a proxy with etcd's grpc-proxy flags.\n"
-          "Each command has its own --help. \"conclave help flags\" lists the member's flags.\n",
+          "  conclave grpc-proxy start     Run a proxy with etcd's grpc-proxy flags.\n",
           out);
 }
 

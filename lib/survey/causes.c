@@ -60,7 +60,7 @@ const char *cause_advice(enum cause cause)
             "The member runs, and says that this host's key is revoked. Run `conclave status` there.",
         /* The member's disk is full. */
         [CAUSE_DISK_FULL] =
-            "Its disk is full. Free some space there, but delete nothing in the data directory.",
+            "Its disk is full. Free some space there. In the data directory, delete only what `conclave clean` lists.",
         /* A certificate has expired. */
         [CAUSE_EXPIRED] =
             "A certificate has expired by this host's clock. If the clock is right, renew it first; otherwise correct the clock.",
@@ -90,7 +90,9 @@ const char *cause_advice(enum cause cause)
             "The member runs, but its client port is blocked. Check the network policies.",
         [CAUSE_PEER_PORT] =
             "The member runs, but a peer port is blocked. Check the network policies.",
-        [CAUSE_DISK_FULL] = "Its volume is full. Enlarge the claim with `kubectl edit pvc CLAIM`.",
+        [CAUSE_DISK_FULL] =
+            ("Its volume is full. Enlarge the claim with `kubectl edit pvc CLAIM`, or delete old data with " POD_CLEAN
+             "."),
         [CAUSE_CLOCK] =
             "A clock is wrong, so certificates are refused. Compare the clocks of the nodes.",
     };
@@ -122,11 +124,6 @@ enum reach survey_reach_of(const struct survey_member *m)
     return MAX(reach_at(m, PORT_CLIENT), MAX(reach_at(m, PORT_PEER), reach_at(m, PORT_TRUST)));
 }
 
-static bool is_full(int64_t free_bytes)
-{
-    return free_bytes >= 0 && free_bytes < DISK_FULL_BYTES;
-}
-
 static bool is_shut(enum reach reach)
 {
     return reach == REACH_NONE || reach == REACH_CLOSED;
@@ -152,8 +149,7 @@ enum cause cause_of_member(const struct survey_member *m)
         return m->state == STATE_NO_LEADER ? CAUSE_NO_LEADER : CAUSE_UNWELL;
     if (m->runs_etcd)
         return CAUSE_RUNS_ETCD;
-    if (refusal < CAUSE_DISK_FULL &&
-        (is_full(facts_disk_free(m->facts, "data")) || is_full(facts_disk_free(m->facts, "wal"))))
+    if (refusal < CAUSE_DISK_FULL && m->has_full_disk)
         return CAUSE_DISK_FULL;
     /* Its peers hear it, so it is of this cluster, and a trust port means that the CA is managed. */
     if (refusal == CAUSE_OTHER_CA && m->is_available && m->ports[PORT_TRUST] != NULL)

@@ -38,19 +38,16 @@ enum cause {
     "Before you replace or remove a member, read its journal and keep a copy of its data directory: it may have the only copy of some writes."
 
 #define ADVICE_LOG_CONFLICT                                                                        \
-    "Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
+    "Members ignore each other because their data differs, and their journals say why. Decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
 
 #define POD_KEEP_DATA                                                                              \
     "Before you replace a member, read " POD_LOGS                                                  \
     " and keep a copy of its volume: it may have the only copy of some writes."
 #define POD_LOG_CONFLICT                                                                           \
-    "Members ignore each other because of their logs. After a fork or a rollback of volumes, decide which side has the right data (docs/repair.md). " POD_KEEP_DATA
+    "Members ignore each other because their data differs. Decide which side has the right data (docs/repair.md). " POD_KEEP_DATA
 #define POD_SEE "See " POD_LOGS " and `kubectl describe pod POD`."
 
-#define RUNS_ETCD_TEXT "it still runs etcd"
-
-/* Takes the names of a member and of the one whose log conflicts with its own. */
-#define LOG_CONFLICT_FORMAT "%s: its log or that of %s is lost, outdated or forked"
+#define POD_CLEAN "`kubectl exec -it POD -- conclave clean`"
 
 /* Below this, a member's state is disk-full. */
 enum { DISK_FULL_BYTES = 16 << 20 };

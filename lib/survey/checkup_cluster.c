@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <time.h>
 #include "lib/survey/causes.h"
+#include "lib/survey/condition.h"
 #include "lib/survey/visit.h"
 #include "lib/util/net/tcp.h"
 
@@ -93,22 +94,17 @@ static const char *absence_of(const struct checkup *d, const struct survey_membe
 {
     const struct source *failed = survey_failure_of(m);
 
-    if (m->state == STATE_EMPTY)
-        return "it has no data, and waits to join";
-    if (m->ports[PORT_CLIENT] == NULL || m->state == STATE_NOT_STARTED)
-        return "it was added but has never started";
+    if (!condition_of_member(m).is_up)
+        return condition_describe(&d->survey->pool, m);
+    if (m->ports[PORT_CLIENT] == NULL)
+        return "it has no client URL";
     if (m->is_displaced)
         return pool_printf(&d->survey->pool, "another member answers at %s",
                            m->ports[PORT_CLIENT]->url);
-    if (m->runs_etcd)
-        return RUNS_ETCD_TEXT;
     if (failed != NULL && failed->contact.reach != REACH_RESPONDS && !m->has_status)
         return failed->contact.why;
-    if (fact(m->facts, M_HAS_LEADER) == 0)
-        return "it has no leader";
-    if (m->state == STATE_DIFFERS)
-        return "its keyspace differs from another member's (docs/repair.md)";
-    return d->visit == NULL && !m->is_available ? survey_state_name(m->state) : m->rpc_error;
+    /* An endpoint that stands in for a member has no state. */
+    return fact(m->facts, M_HAS_LEADER) == 0 ? "it has no leader" : m->rpc_error;
 }
 
 static void check_member(struct checkup *d, const struct survey_member *m)
@@ -116,10 +112,9 @@ static void check_member(struct checkup *d, const struct survey_member *m)
     const char *absence = absence_of(d, m);
     enum cause cause = MAX(cause_of_member(m), CAUSE_UNWELL);
 
-    if (m->conflicts_with !=
-        NULL) /* It comes first, so that it is shown unless a cause weighs more. */
-        checkup_add(d, GRADE_WARNING, MIN(cause, CAUSE_STOPPED), LOG_CONFLICT_FORMAT, m->name,
-                    m->conflicts_with)
+    /* It comes first, so that it is shown unless a cause weighs more. */
+    if (m->conflicts_with != NULL && cause != CAUSE_LOG_CONFLICT)
+        checkup_add(d, GRADE_WARNING, MIN(cause, CAUSE_STOPPED), "%s: %s", m->name, absence)
             ->advice = cause_advice(CAUSE_LOG_CONFLICT);
     if (fact_is(m->facts, M_PEER_URL_DIFFERS) && m->listed->peer_urls.count > 0)
         checkup_add(d, GRADE_WARNING, CAUSE_PEER_URL,
@@ -187,7 +182,7 @@ static void check_learner(struct checkup *d, const struct survey_member *m)
         return;
     if (!m->is_available)
         checkup_add(d, GRADE_WARNING, 2, "%s is a learner, and its state is: %s", m->name,
-                    survey_state_name(m->state));
+                    condition_describe(&d->survey->pool, m));
     else if (m->lag >= 0 && m->lag <= CAUGHT_UP_ENTRIES)
         checkup_add(d, GRADE_WARNING, 1,
                     "%s has caught up, but is still a learner and does not vote", m->name);
@@ -324,7 +319,7 @@ const struct check checks_of_cluster[] = {
     /* Fails if no endpoint serves a linearizable read. The error "corrupt cluster" means that the
      * [keyspaces of the members differ](../repair.md#divergence). */
     {"quorum", .run = check_quorum},
-    /* Fails if members belong to different [clusters or incarnations](../repair.md#identity), if
+    /* Fails if members belong to different [clusters](../repair.md#identity), if
      * they have different member lists and different leaders, or if a [rescue or
      * restore](../managed-clusters.md#after-a-split) has separated them. It only warns if a member
      * without a leader has a different member list. */

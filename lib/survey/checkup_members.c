@@ -64,8 +64,8 @@ static void check_repairs(struct checkup *d, const struct survey_member *m)
         return;
     age_s = m->facts->answered_s - fact(m->facts, M_LAST_REPAIR);
     if (fact_is(m->facts, M_UNDER_REPAIR))
-        checkup_add(d, GRADE_FAILED, count, "%s is under repair; its /health has the state",
-                    m->name);
+        checkup_add(d, GRADE_FAILED, count,
+                    "%s is repairing its data; its /health has the progress", m->name);
     else if (count > 0)
         checkup_add(d, grade_of(age_s < RECENT_S, false), count,
                     "%s has repaired itself: %.0f in total, the last %.0f h ago", m->name, count,
@@ -305,7 +305,9 @@ const struct check checks_of_members[] = {
     /* Warns if a member's disk has less free space than [its files may still grow
      * by](../storage.md#disk-space). It fails if less than {DOCTOR_FREE_BYTES_MIN bytes} is
      * free. */
-    {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes.",
+    {"disk-space", check_space,
+     OF_METRICS =
+         "Free some space, for example with `conclave clean`, or lower quota-backend-bytes.",
      .pod_advice =
          "Enlarge the claim with `kubectl edit pvc CLAIM`, or lower quota-backend-bytes."},
     /* Warns if a member keeps a [copy of a former keyspace](../repair.md#kept-keyspaces) or [Raft
@@ -313,9 +315,9 @@ const struct check checks_of_members[] = {
      * because they may contain writes that the cluster lacks. */
     {"kept-data", check_kept,
      OF_METRICS =
-         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* and member/entries.kept-* in its data directory; it can keep running.",
+         "That member has kept a copy of its earlier data. If removed members have run with old data, disks were rolled back, or data has differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it with `conclave clean` there.",
      .pod_advice =
-         "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise, while all members are healthy, replace that one with " POD_REPLACE
+         "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it with " POD_CLEAN
          "."},
     /* Warns if a certificate or its CA expires within {checkup_certificates.c: DAYS_MIN} days, and
      * fails once it has expired. Managed certificates are renewed automatically, so only `conclave

@@ -217,18 +217,16 @@ static bool hears_only_others(const struct subject *subject)
     return subject->is_pinned && subject->first == NULL && subject->survey->list.count == 0;
 }
 
-/* The words before the number of the subject's cluster or incarnation. */
-static const char *describe_own(const struct subject *subject, bool is_other)
+static const char *describe_own(const struct subject *subject)
 {
     struct survey *survey = subject->survey;
     bool is_used;
 
     if (subject->first == NULL)
-        return is_other ? "this host uses cluster" : "this host uses incarnation";
+        return "the one that this host uses";
     is_used = survey->pin.cluster_id != 0 && (subject->is_pinned || subject->first->is_given);
-    return pool_printf(&survey->pool,
-                       is_used ? "this host uses the side of %s, which is in" : "%s is in",
-                       subject_name_of(subject, subject->first));
+    return pool_printf(&survey->pool, "%s%s", subject_name_of(subject, subject->first),
+                       is_used ? ", whose side this host uses" : "");
 }
 
 static void add_conflict(const struct subject *subject, const struct source *s, bool is_split)
@@ -243,12 +241,12 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
     c->is_outvoted = is_other && is_without_leader(s) && survey->has_quorum &&
                      view_find_url(&survey->list, s->url) != NULL;
     if (is_other_history(&s->history, own))
-        c->text = pool_printf(&survey->pool, "%s is in %s %" PRIx64 ", but %s %" PRIx64 "%s",
-                              s->url, is_other ? "cluster" : "incarnation",
-                              is_other ? s->history.cluster_id : s->history.incarnation,
-                              describe_own(subject, is_other),
-                              is_other ? own->cluster_id : own->incarnation,
-                              c->is_uncertain ? ", in which no member responds" : "");
+        c->text = pool_printf(
+            &survey->pool, "%s belongs to another cluster than %s%s (%s)", s->url,
+            describe_own(subject), c->is_uncertain ? ", in which no member responds" : "",
+            is_other ? pool_printf(&survey->pool, "its ID is %" PRIx64 ", not %" PRIx64,
+                                   s->history.cluster_id, own->cluster_id)
+                     : "a restore or rescue has separated them");
     else if (!has_other_leader(subject, s) && is_twin(subject, s))
         c->text = pool_printf(&survey->pool,
                               "%s and %s have the same cluster ID, but separate leaders and logs",

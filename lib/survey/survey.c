@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+#include "lib/survey/causes.h"
 #include "lib/survey/conflicts.h"
 #include "lib/survey/offsite.h"
 
@@ -206,6 +207,11 @@ static bool is_left_on_etcd(const struct survey *s, const struct survey_member *
            !port->peer.is_conclave;
 }
 
+static bool is_full(const struct facts *f, const char *dir)
+{
+    return facts_disk_free(f, dir) >= 0 && facts_disk_free(f, dir) < DISK_FULL_BYTES;
+}
+
 static void add_member(struct survey *s, const struct subject *subject, const struct listed *listed)
 {
     struct survey_member *m = POOL_PUSH(&s->pool, s->members, s->member_count);
@@ -222,6 +228,7 @@ static void add_member(struct survey *s, const struct subject *subject, const st
     /* A member that differs still votes, and advice for a lost quorum could keep the wrong data. */
     m->is_available =
         m->state == STATE_UP || m->state == STATE_CONNECTED || m->state == STATE_DIFFERS;
+    m->has_full_disk = is_full(m->facts, "data") || is_full(m->facts, "wal");
     m->runs_etcd = is_left_on_etcd(s, m);
     m->is_leader =
         m->id != 0 && m->id == (subject->leader != NULL ? subject->leader->id : s->list.leader);

@@ -4,7 +4,7 @@
 
 #include "lib/survey/sources.h"
 
-/* docs/doctor.md explains them. */
+/* JSON has these. Users see the five of condition.h. */
 enum survey_state {
     STATE_UP,
     STATE_CONNECTED,
@@ -27,10 +27,11 @@ struct survey_member {
     enum survey_state state;
     bool is_leader;
     bool is_available;
-    bool is_displaced;         /* Another member or cluster responds at one of its URLs. */
-    bool has_rival;            /* That one is not in this cluster's member list. */
-    bool shares_url;           /* Another member advertises one of its client URLs too. */
-    bool runs_etcd;            /* It is unavailable because the others have moved to Conclave. */
+    bool is_displaced; /* Another member or cluster responds at one of its URLs. */
+    bool has_rival;    /* That one is not in this cluster's member list. */
+    bool shares_url;   /* Another member advertises one of its client URLs too. */
+    bool runs_etcd;    /* It is unavailable because the others have moved to Conclave. */
+    bool has_full_disk;
     const struct facts *facts; /* its own metrics; NULL: it could not be asked */
     /* For each port, the URL with the most evidence. NULL: none was asked. */
     const struct source *ports[PORT_COUNT];

@@ -2,6 +2,7 @@
 #include "lib/survey/survey_json.h"
 
 #include <inttypes.h>
+#include "lib/survey/condition.h"
 #include "lib/survey/verdict.h"
 
 void json_put_text(json_t *object, const char *key, const char *text)
@@ -99,8 +100,11 @@ static json_t *describe_member(const struct survey_member *m)
                           survey_state_name(m->state), "available", m->is_available, "peer_urls",
                           array_of(&m->listed->peer_urls), "client_urls",
                           array_of(&m->listed->client_urls), "ports", describe_ports(m));
+    const struct condition_text condition = condition_of_member(m);
 
     json_put_text(o, "name", m->name);
+    json_put_text(o, "condition", condition.name);
+    json_put_text(o, "reason", condition.reason);
     put_id(o, "id", m->id, m->id != 0);
     put_count(o, "lag", m->lag);
     if (m->listed->rtt_s > 0)

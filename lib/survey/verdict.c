@@ -3,6 +3,7 @@
 
 #include <time.h>
 #include "lib/survey/causes.h"
+#include "lib/survey/condition.h"
 
 const char *verdict_name(enum status_verdict verdict)
 {
@@ -26,24 +27,17 @@ bool source_had_no_time(const struct source *s)
 /* A member that refuses this host's certificate, or has no /metrics at its URL, serves all the same. */
 static void judge_member(struct survey *s, const struct survey_member *m, const char *unreachable)
 {
-    const struct source *failed = m->state != STATE_EMPTY ? survey_failure_of(m) : NULL;
+    const struct source *failed = survey_failure_of(m);
     const char *why = failed != NULL ? failed->contact.why : "";
 
-    if (m->runs_etcd)
-        problems_add(s, STATUS_DEGRADED, "%s: %s: " RUNS_ETCD_TEXT ". Run `conclave adopt` there",
-                     m->name, survey_state_name(m->state));
-    else if (!m->is_available || m->state == STATE_DIFFERS)
-        problems_add(s, STATUS_DEGRADED, "%s: %s%s%s", m->name, survey_state_name(m->state),
-                     failed != NULL ? ": " : "", why);
+    if (!condition_of_member(m).is_up || m->has_full_disk)
+        problems_add(s, STATUS_DEGRADED, "%s: %s%s", m->name, condition_describe(&s->pool, m),
+                     m->runs_etcd ? ". Run `conclave adopt` there" : "");
     else if (failed != NULL && failed->contact.reach == REACH_SILENT)
         problems_add(s, STATUS_DEGRADED, "%s: timed out: %s", m->name, why);
     else if (failed != NULL && contact_is_unanswered(&failed->contact) &&
              !source_had_no_time(failed))
         problems_add(s, STATUS_DEGRADED, "%s: %s: %s", m->name, unreachable, why);
-    if (m->conflicts_with != NULL)
-        problems_add(s, STATUS_DEGRADED, LOG_CONFLICT_FORMAT, m->name, m->conflicts_with);
-    if (cause_of_member(m) == CAUSE_DISK_FULL)
-        problems_add(s, STATUS_DEGRADED, "%s: its disk is full", m->name);
 }
 
 void problems_of_cluster(struct survey *s, const char *unreachable)

@@ -247,7 +247,7 @@ static char *advise_reset(const struct members *m)
     if (in_pod())
         return xstrdup("replace the proxy's pod with `kubectl delete pod POD`");
     return strcmp(m->p->conf->remember, "cluster") == 0
-               ? xasprintf("stop the proxy, run `rm %s/" DATA_PROXY_CLUSTER "` and start it again",
+               ? xasprintf("stop the proxy, run `conclave reset --data-dir=%s` and start it again",
                            dir)
                : xstrdup("restart the proxy");
 }

@@ -14,7 +14,6 @@
 #include "lib/daemon/daemon.h"
 #include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
-#include "lib/util/cluster/advice.h"
 #include "lib/util/fs/atomic_file.h"
 #include "lib/util/clock.h"
 #include "lib/util/macros.h"
@@ -473,11 +472,16 @@ static char *advise_replacement(const struct forks *f)
 
 /* Both sides may have acknowledged writes, and a fork can make the same removals as the cluster. So
  * nothing proves which side is right, and no file is given up. */
-static char *mark_path(const struct forks *f)
+static char *advise_on_sides(const struct forks *f)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, disk_member_dir(f->args.disk));
+    CLEANUP(freep) char *replacement = advise_replacement(f);
 
-    return advice_path(path);
+    return xasprintf(
+        "Each side may have the only copy of some writes. To keep this side, stop the members of the "
+        "other. If this side then has no quorum, continue with its newest member alone (%s), and "
+        "replace the others. %s",
+        host_or_pod("conclave rescue, or one start with --force-new-cluster", POD_VOLUME_PAGE),
+        replacement);
 }
 
 NORETURN static void stop_with(const struct forks *f, const char *text)
@@ -492,38 +496,22 @@ NORETURN static void stop_with(const struct forks *f, const char *text)
 
 NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t other)
 {
-    CLEANUP(freep) char *advice = advise_replacement(f);
-    CLEANUP(freep) char *mark = mark_path(f);
+    CLEANUP(freep) char *advice = advise_on_sides(f);
     CLEANUP(freep) char *text = xasprintf(
         "this member has stopped, because a rescue has divided the cluster, and the side of member %016" PRIx64
-        " has continued without it. Each side may have the only copy of some writes. To keep this side, stop "
-        "the members of the other, and %s %s. %s",
-        other, host_or_pod("remove", "let " POD_ANOTHER " remove"), mark, advice);
+        " has continued without it. %s",
+        other, advice);
 
     stop_with(f, text);
 }
 
 NORETURN static void stop(const struct forks *f, const struct other *peer)
 {
-    CLEANUP(freep) char *mark = mark_path(f);
-    CLEANUP(freep) char *advice = advise_replacement(f);
+    CLEANUP(freep) char *advice = advise_on_sides(f);
     CLEANUP(freep) char *side = peer != NULL ? xasprintf("member %016" PRIx64, peer->id)
                                              : xstrdup("members with removals that it lacks");
-    CLEANUP(freep) char *text =
-        in_pod()
-            ? xasprintf(
-                  "this member has stopped, because its log has forked from that of %s. Each side may have the only copy of some writes. To keep this side, stop the members of the other, and let " POD_ANOTHER
-                  " remove %s. %s",
-                  side, mark, advice)
-            : xasprintf("this member has stopped, because its log has forked from that of %s. "
-                        "Each side may have the only copy of some writes. To keep this side, stop "
-                        "the members of the other, run `rm %s` and start again. %s%s",
-                        side, mark,
-                        f->is_in_repair
-                            ? "Its WAL is corrupt or an older copy, so it then needs a repair by a "
-                              "quorum of this side, or else --force-new-cluster. "
-                            : "",
-                        advice);
+    CLEANUP(freep) char *text = xasprintf(
+        "this member has stopped, because its log has forked from that of %s. %s", side, advice);
 
     stop_with(f, text);
 }

@@ -186,7 +186,7 @@ int kept_entries_save(struct disk *disk, uint64_t first)
     }
     log_warn("the leader replaces the end of this member's log, whose requests are kept in %s. If "
              "disks were rolled back, it may have writes that the cluster lacks (docs/repair.md). "
-             "Otherwise delete it",
+             "Otherwise delete it with conclave clean",
              path);
     return 0;
 }

@@ -10,12 +10,12 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/layout.h"
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
-#include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
@@ -91,25 +91,20 @@ bool refetch_check_keyspace(struct refetch *f, const struct proto_hello *hello)
 void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
 {
     const struct raftd_self *self = f->args.self;
-    CLEANUP(freep) char *dir = advice_path(disk_member_dir(f->args.disk));
+    CLEANUP(freep) char *reset = advice_set_aside(self->conf->data_dir, "");
     CLEANUP(freep) char *restore = raftd_advice_restore(self);
     CLEANUP(freep) char *rebuild = NULL;
 
     if (!identity_is_forcing(disk_identity(f->args.disk)) &&
         !raftd_members_is_sole_voter(f->args.members, self->member_id))
         return;
-    if (disk_oldest_usable_index(f->args.disk) == 0 && in_pod())
+    if (disk_oldest_usable_index(f->args.disk) == 0)
         rebuild =
-            xasprintf("The log is complete, so the next start rebuilds the keyspace if " POD_ANOTHER
-                      " renames %s/" DATA_DB " to " DATA_DB_CORRUPT ".1. Or restore",
-                      dir);
-    else if (disk_oldest_usable_index(f->args.disk) == 0)
-        rebuild = xasprintf("The log is complete from entry 1 to %" PRIu64
-                            ", so nothing is lost unless its end was removed too: `mv %s/" DATA_DB
-                            " %s/" DATA_DB_CORRUPT ".%lld` "
-                            "and start again to rebuild the keyspace. Or restore",
-                            wal_info(disk_wal(f->args.disk))->last_index, dir, dir,
-                            (long long)time(NULL));
+            xasprintf("The log is complete from entry 1 to %" PRIu64
+                      ", so nothing is lost unless its end was removed too: run `%s --keyspace`%s "
+                      "and start again to rebuild the keyspace. Or restore",
+                      wal_info(disk_wal(f->args.disk))->last_index, reset,
+                      host_or_pod("", " in " POD_ANOTHER));
     daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,
                 "the keyspace is damaged on the disk (%.*s). No other voter has a copy, and "
                 "the keyspace was left as it is. %s a backup with `%s`, which keeps the old files",

@@ -104,7 +104,7 @@ test('cluster-changes', async (t) => {
   await added.waitFor();
   await press(page, 'Close');
   await allowChanges(page);
-  await press(row(page, 'not started'), /^Promote/);
+  await press(row(page, 'has never started'), /^Promote/);
   await press(page.getByRole('dialog'), 'Promote');
   await see(page, 'can only promote a learner member which is in sync');
   await press(page, 'Cancel');

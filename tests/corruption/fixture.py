@@ -36,7 +36,7 @@ class Exited(Stuck):
 
 def scrub_flags(target):
     """Releases without a scrub can be tested too, which shows that the matrix finds their faults."""
-    usage = subprocess.run([target.program, "--help"], capture_output=True, text=True, check=True).stdout
+    usage = subprocess.run(["etcd", "--help"], executable=target.program, capture_output=True, text=True, check=True).stdout
     return [f"--scrub-interval={SCRUB_S * 1000:.0f}ms"] if "--scrub-interval" in usage else []
 
 

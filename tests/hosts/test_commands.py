@@ -47,7 +47,7 @@ def init_refuses_and_changes_nothing(s):
     s.n1.sh("systemctl stop other; chown -R conclave: /var/lib/conclave")
     advice = refused(s.n1, "init", "/var/lib/conclave holds the data")
     s.n1.sh(UNTOUCHED)
-    follow(s.n1, advice, "mv")
+    follow(s.n1, advice, "conclave reset")
 
 
 def init_takes_the_default_route(s):

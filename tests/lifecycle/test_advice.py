@@ -46,10 +46,11 @@ ELSEWHERE = {
     "use member remove and member add": "cluster/consensus/standby/standby-by-hand",
     "`member add` has not been run for it": "cluster/consensus/name-waits/join-names-the-differing-members",
     "add each new host with `member add`": "cluster/consensus/member-lists/block-longer-list-makes-no-second-cluster",
-    "To keep this side, stop": "cluster/consensus/forks/fork-that-looks-like-the-cluster-destroys-nothing",
+    "one start with --force-new-cluster": "cluster/consensus/forks/absent-member-stops-and-keeps-its-fork",
+    "mktemp -d": "cluster/consensus/identity/identity-wal-of-another-keyspace",
+    "`conclave clean`": "cluster/operations/clean/only-copies-have-to-be-named",
     "To bootstrap an empty cluster instead": "cluster/consensus/second-bootstrap/refused-on-a-host-with-an-identity",
-    "To start an empty cluster instead": "cluster/consensus/member-lists/block-other-data-dir-makes-no-empty-cluster",
-    "mv %s %s.old": "cluster/consensus/mismatch/packaged-host-bootstraps-once",
+    "To start an empty cluster instead": "cluster/consensus/mismatch/packaged-host-bootstraps-once",
     "To move it there, run `conclavectl member update": "cluster/consensus/mismatch/changed-peer-url-names-member-update",
     "a longer list adds none": "cluster/consensus/mismatch/longer-list-makes-no-second-cluster",
     "That works only after `member add`": "cluster/consensus/mismatch/longer-list-makes-no-second-cluster",
@@ -82,6 +83,7 @@ ELSEWHERE = {
     "systemctl stop conclave conclave-trust": "hosts/managed/backup-is-restored",
     "`conclave backup --to LOCATION`": "recovery/protection/restored-cluster-is-degraded-until-backups-run-or-are-switched-off",
     "or run `conclave backup --off`": "recovery/protection/restored-cluster-is-degraded-until-backups-run-or-are-switched-off",
+    "on each other member, and paste": "hosts/guide/members-join-under-their-former-names",
     "on its host, and paste": "hosts/guide/cluster-forms",
     "get a token with `conclave token create`": "hosts/managed/cluster-grows-to-five",
     "`conclave secure --token-file -` on each other host": "hosts/secure/other-hosts-follow",
@@ -275,7 +277,7 @@ def test_corrupt_keyspace(s):
     backup = s.backup(m)
     m.halt()
     break_keyspace(m)
-    shell(m, commands(s.restart_to_hear(m, "The log is complete"), "mv ")[0])
+    shell(m, commands(s.restart_to_hear(m, "The log is complete"), "conclave reset")[0])
     m.start()
     expect_keys(m)
     m.halt()
@@ -358,7 +360,7 @@ def test_corrupt_wal_of_two(s):
     rejoin(m, commands(line), URL_OF_ANOTHER_MEMBER=other.client_url)
 
 
-@follows("To join as a new member", "A new member has been added at its peer URLs", "mktemp -d", "*.wal")
+@follows("To join as a new member", "A new member has been added at its peer URLs", "conclave reset --data-dir=")
 def test_removed_member(s):
     first, _, m = s.bootstrap(3)
     for phrase in ("To join as a new member", "A new member has been added"):
@@ -499,7 +501,7 @@ def test_restore_without_wal_dir(s):
 
 # ---- other programs ----
 
-@follows("stop the proxy, run `rm ")
+@follows("stop the proxy, run `conclave reset ")
 def test_proxy_of_a_replaced_cluster(s):
     m, = s.bootstrap(1)
     proxy = s.machine(False, **{"proxy": "on", "initial-cluster": listing([m]), "proxy-refresh-interval": 100})

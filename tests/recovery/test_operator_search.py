@@ -418,6 +418,7 @@ def test_a_second_restore_gives_advice_that_works():
         o.write()
         said = o.restore(real)
         expect(f"the age in {said}", re.search(r"ends at .*, \d+ (s|min) ago. It lacks all later writes", said))
-        join(said)
+        expect_in("join again", said)
+        join(o.live.host.conclave("token", "create", "--role", "proxy"))
         app.ctl("put", "again", "yes")
         app.conclave("cert", "renew")

@@ -3,11 +3,10 @@
 import os
 import re
 import shutil
-import subprocess
 import time
 from pathlib import Path
 
-from tests.lib import TOP, expect, options, until
+from tests.lib import expect, options, until
 from tests.lib.bucket import Bucket
 from tests.lib.ports import free_port
 from tests.lib.times import in_seconds
@@ -36,6 +35,9 @@ def test_commands_of_hosts_are_refused():
             says(pod.exec(*words, status=1), "is for hosts", "Helm values")
         says(pod.exec("restore", "file.db", status=1), "restore.location")
         says(pod.exec("rescue", "--yes", container="archive", status=1), "kubectl exec POD -- conclave rescue")
+        says(pod.exec("clean", container="archive", status=1), "kubectl exec POD -- conclave clean")
+        says(pod.exec("reset", status=2), "--data-dir is missing")
+        says(pod.exec("clean"), "Nothing is set aside")
         says(pod.exec("rescue", "--yes", status=1), "no member's data")
         says(pod.exec("backup", "--to", "/mnt/backups", status=1), "backup.location")
         says(pod.exec("backup", "--now", status=1), "backup.enabled")
@@ -86,7 +88,7 @@ def test_rescue_acts_once_and_again():
             second.launch()
             third.launch()
             says(first.wait_output("add --yes", "rescue"), "store-1: has no data")
-            first.wait_output("store-2: empty", "status")
+            first.wait_output("store-2: down: it has no data", "status")
             request = Path(first.data_dir, "rescue-requested")
             expect("a refusal leaves no request", not request.exists())
             first.wait_output("restarts now", "rescue", "--yes")
@@ -130,7 +132,7 @@ def test_expelled_member_is_told_how_to_return():
         second.launch()
         second.wait_log("kubectl delete pvc", second.start_mark(), timeout_s=120)
         second.proc.wait(90)
-        says(second.exec("status", status=None), "its log has forked")
+        says(second.exec("status", status=None), "its data differs")
         says(first.wait_output("store-1 is listed, but is not a member", "status"), ": degraded")
         first.wait_output(r"not a member\s*-> A listed pod", "doctor")
         second.lose_volume()
@@ -177,8 +179,8 @@ def test_rescue_request_expires():
             pod.wait_log("rescue has expired", pod.start_mark())
 
 
-def test_manual_forces_a_member_that_does_not_start():
-    command = re.search(r"(?m)^.*>rescue-requested$", (TOP / "docs/kubernetes.md").read_text(encoding="utf-8"))[0]
+def test_rescue_of_a_member_that_does_not_start():
+    """The commands run in a copy of the pod, which has another name."""
     with Release(1) as release:
         pod, = release.install()
         pod.put("a")
@@ -187,7 +189,8 @@ def test_manual_forces_a_member_that_does_not_start():
         pod.launch()
         pod.proc.wait(90)
         pod.wait_log("kubernetes.md#a-member-that-does-not-start", pod.start_mark())
-        subprocess.run(["sh", "-c", command], cwd=pod.data_dir, check=True)
+        copy = {"CONCLAVE_NAME": "helper"}
+        says(pod.exec("rescue", "--yes", f"--name={pod.name}", variables=copy), "within six minutes")
         pod.launch()
         expect("the keys", pod.keys(), ["a"])
 

@@ -37,7 +37,7 @@ def shows(host, names, says, verdict="is split"):
 
 
 def hears_only_the_other_side(host, own):
-    status = shows(host, [], "but this host uses .*, in which no member responds", "was rescued or is split")
+    status = shows(host, [], "than .*this host uses, in which no member responds", "was rescued or is split")
     expect("the cluster", (status["incarnation"], status["quorum"]), (own["incarnation"], False))
     checks = report(host, "doctor", "--sample=0")["checks"]
     expect(f"the checks {checks}", (checks["split"]["status"], "redundancy" in checks), ("failed", False))
@@ -69,8 +69,8 @@ def test_commands_describe_the_side_that_the_host_uses():
     n1, n2, n3, standby, app = hosts = [ManagedHost(folder / f"n{i}", network.add_host(), {}) for i in range(1, 6)]
     try:
         split(*hosts)
-        old = shows(app, ["n1", "n2", "n3"], "but this host uses the side of n[23]")
-        rescued = shows(standby, ["n1"], "but this host uses the side of n1")
+        old = shows(app, ["n1", "n2", "n3"], "than n[23], whose side this host uses")
+        rescued = shows(standby, ["n1"], "than n1, whose side this host uses")
         expect("the incarnations", [old["incarnation"], rescued["incarnation"]], [report(h, "status")["incarnation"] for h in (n2, n1)])
         route("add", [standby], [n1])
         hears_only_the_other_side(standby, rescued)

@@ -6,7 +6,6 @@ import os
 import pathlib
 import re
 import shutil
-import subprocess
 from collections.abc import Iterator, Sequence
 
 from tests.cluster.shared.forks import FORKED, expect_kept
@@ -79,7 +78,8 @@ def expect_stop(member: Member) -> None:
 
 
 def keep_its_side(member: Member) -> None:
-    subprocess.run(re.findall(r"To keep this side, .*? run `(.*?)`", member.log())[-1], shell=True, check=True)
+    """Without a forced start, so that the member's log and peers stay as they are."""
+    pathlib.Path(member.data_dir, "member/forked").unlink()
     member.launch()
 
 

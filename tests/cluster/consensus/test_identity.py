@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 from tests import lib
+from tests.cluster.shared.advice import follow
 from tests.cluster.shared.damage import conclavectl, digests, exits
 from tests.cluster.shared.identity import FORCE, forced_copy, holds, restart, write
 from tests.cluster.shared.membership import add_member, ctl, ids
@@ -20,10 +21,6 @@ QUICK = ["--heartbeat-interval", "50", "--election-timeout", "500"]
 
 def logs(member, text):
     member.wait_log(text, member.start_mark())
-
-
-def follow(message):
-    subprocess.run(re.search(r"`(mv [^`]+)`", message)[1], shell=True, check=True)
 
 
 def restore(member, backup):
@@ -281,7 +278,7 @@ def test_identity_wal_of_another_keyspace(target):
         said = exits(m, "which holds another WAL")
         if digests(old) != evidence:
             raise Failure("the old WAL was changed")
-        follow(said)
+        follow(m, re.search(r"`(mv [^`]+)`", said)[1])
         m.start()
         holds(m, "saved")
         cluster.stop()
@@ -308,7 +305,7 @@ def test_identity_removed_member_finds_out(target):
         voter.resume(paused)
         logs(learner, "permanently removed from the cluster")
         learner.proc.wait(20)
-        follow(learner.log().rsplit("permanently removed")[-1])
+        follow(learner, re.search(r"`(conclave reset [^`]+)`", learner.log().rsplit("permanently removed")[-1])[1])
         if os.path.exists(os.path.join(learner.data_dir, "member")):
             raise Failure("the advice left the data in place")
         cluster.stop()

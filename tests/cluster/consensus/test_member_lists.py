@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from tests.cluster.shared.advice import follow
 from tests.cluster.shared.appliance import Manager, run
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.membership import ctl, ids
@@ -258,7 +259,7 @@ def test_block_other_data_dir_makes_no_empty_cluster(target):
             site.write(m, [1], data_dir=data_dir)
             checks(m, 1, f"had its data in {disk}, and")
             ends(m, f"had its data in {disk}, and {data_dir or state} has none")
-        subprocess.run(m.log().rpartition("instead, run `")[2].partition("`")[0], shell=True, check=True)
+        follow(m, m.log().rpartition("instead, run `")[2].partition("`")[0])
         serve(m)
         expect("the cluster that was asked for", keys(m), [])
         cluster.stop()

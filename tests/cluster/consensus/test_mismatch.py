@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 
+from tests.cluster.shared.advice import follow
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.membership import ctl
 from tests.cluster.shared.second_cluster import has, wipe, write
@@ -142,7 +143,10 @@ def test_packaged_host_bootstraps_once():
         wipe(*cluster.members)
         for member in cluster.members:
             ends(member, f"had its data in {member.data_dir}")
-            subprocess.run(re.findall(r"empty cluster instead, run `(.*?)`", member.log())[-1], shell=True, check=True)
+            command = re.findall(r"empty cluster instead, run `(.*?)`", member.log())[-1]
+            follow(member, command.removesuffix(" --new-cluster"))
+            ends(member, f"had its data in {member.data_dir}")
+            follow(member, command)
         cluster.start()
         expect("the key in the cluster that was asked for", has(cluster.members[0], "precious"), False)
 

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.cluster.shared.advice import follow
 from tests.cluster.shared.appliance import Manager
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
@@ -122,7 +123,7 @@ def test_refused_on_a_host_with_an_identity() -> None:
         member.stop()
         subprocess.run("rm -r member/wal member/snap member/db*", shell=True, cwd=member.data_dir, check=True)
         ends(member, "shows that this host has been a member")
-        subprocess.run(re.findall(r"To bootstrap an empty cluster instead, run `(.*?)`", member.log())[-1], shell=True, check=True)
+        follow(member, re.findall(r"To bootstrap an empty cluster instead, run `(.*?)`", member.log())[-1])
         member.start()
         write(member, "new")
 
@@ -164,7 +165,7 @@ def test_proxy_refuses_it(case: tuple[list[str], str]) -> None:
         proxy.launch()
         until("the proxy decides", lambda: cause in proxy.log() or has(proxy, "new"))
         throughout("the proxy refuses the second cluster", lambda: not has(proxy, "new"), 2)
-        proxy.wait_log(f"rm {proxy.data_dir}/proxy/cluster")
+        proxy.wait_log(f"conclave reset --data-dir={proxy.data_dir}")
 
 
 @options(not_on_etcd=NOT_ETCD)

@@ -51,7 +51,7 @@ def test_member_that_still_runs_etcd(target: Target) -> None:
         n3.wait_log("starting member", n3.start_mark())
         start_together([n1, n2])
         await_problem(n1, "n3: down: it still runs etcd. Run `conclave adopt` there")
-        checks = await_checks(n1, "members", "n3: it still runs etcd")
+        checks = await_checks(n1, "members", "n3: down: it still runs etcd")
         for name in ("members", "redundancy"):
             expect_in("Run `conclave adopt`", checks[name]["advice"])
 

@@ -106,7 +106,7 @@ def test_doctor_judges_metrics(target):
         said = must(2, "-> Its disk is full", *ctl(m), "doctor", "--sample=0")
         expect(f"the advice for a full disk: {said}", "firewall" in said, False)
         front.edits = {r"conclave_raftd_peer_ignored\S* ": 1, "etcd_server_has_leader ": 0}
-        said = must(1, "n2: its log or that of n1 is lost, outdated or forked", *ctl(m), "doctor", "--sample=0")
+        said = must(1, "its data differs from that of n1", *ctl(m), "doctor", "--sample=0")
         expect(f"the advice for a fork: {said}", ("-> Members ignore" in said, "firewall" in said), (True, False))
         front.edits = {"etcd_disk[a-z_]*": "{", "conclave_[a-z_]*": ""}
         finds(m, clock="ok: n1", disk_sync="ok: n1")

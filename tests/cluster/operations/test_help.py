@@ -35,8 +35,10 @@ def test_help_is_one_screen() -> None:
     expect(f"one screen: {commands}", len(commands.splitlines()) <= 24)
     expect_in("  --listen-client-urls ", flags)
     expect("--help at a terminal", help_at_terminal(), commands)
-    expect("--help in a pipe", conclave("--help").stdout, f"{commands}\n{flags}")
-    for words in ["token", "create"], ["gateway"]:
+    expect("--help in a pipe", conclave("--help").stdout, commands)
+    of_etcd = subprocess.check_output(["etcd", "--help"], executable=Target.from_environment().program, text=True)
+    expect("--help under the name etcd", of_etcd, f"{commands}\n{flags}")
+    for words in ["token", "create"], ["gateway"], ["clean"]:
         expect(f"the help of {words}", conclave("help", *words).stdout, conclave(*words, "--help").stdout)
 
 
@@ -45,11 +47,12 @@ def test_mistyped_command_gets_a_suggestion() -> None:
     for typo, meant in ("stauts", "status"), ("Init", "init"), ("gatway", "gateway"):
         expect_in(f'did you mean "{meant}"?', conclave(typo, status=1).stderr)
     expect_in("is not a valid flag", conclave("nonsense", status=1).stderr)
+    expect_in('unknown command "nonsense"', conclave("help", "nonsense", status=1).stderr)
 
 
 @options(not_on_etcd=NOT_ETCD)
 def test_bash_completes_commands_and_flags() -> None:
     script = conclave("completion", "bash").stdout + 'COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _conclave; echo "${COMPREPLY[@]}"'
-    for words, wanted in (["sta"], "status"), (["token", "cr"], "create"), (["setup", "--ins"], "--insecure"):
+    for words, wanted in (["sta"], "status"), (["cl"], "clean"), (["token", "cr"], "create"), (["setup", "--ins"], "--insecure"):
         said = subprocess.check_output(["bash", "-c", script, "bash", Target.from_environment().program, *words], text=True)
         expect(f"the completion of {words}", said.split(), [wanted])

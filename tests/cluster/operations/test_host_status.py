@@ -45,6 +45,10 @@ def shows(host, verdict, *flags, states=None, **fields):
     return until(lambda: f"{verdict} {states} {fields} in {last}", look, 60, 0.1)
 
 
+def expect_condition(status, name, *wanted):
+    expect(f"the condition of {name}", next((m["condition"], m.get("reason")) for m in status["members"] if m["name"] == name), wanted)
+
+
 def finds(command, **patterns):
     last = {}
 
@@ -129,10 +133,29 @@ def test_status_names_a_forked_log(target):
         host, = cluster.members
         host.stop()
         Path(host.data_dir, "member/forked").write_text("its log has forked", encoding="ascii")
-        finds(host.command("doctor"), data="failed: .* its log has forked: .*/member/forked .* -> Decide which side")
+        finds(host.command("doctor"), data="failed: .* its data differs .* -> Decide which side")
         status = shows(host, "failed")
-        expect(f"the fork in {status}", any("its log has forked" in p for p in status["problems"]), True)
+        expect(f"the fork in {status}", any("its data differs" in p for p in status["problems"]), True)
     return "the stopped member's host says why"
+
+
+@options(namespaces=True)
+def test_status_and_doctor_name_the_same_state(target):
+    """The stopped member's full disk is visible only on its own host."""
+    with site(target, 3).start() as cluster:
+        n1, _, n3 = cluster.members
+        expect_condition(shows(n1, "healthy", "--timeout=30s"), "n3", "up", None)
+        n3.stop()
+        expect_condition(shows(n1, "degraded", states={"n3": "down"}), "n3", "down", "it does not run")
+        screen = must(1, "n3: down: it does not run (", *n1.command("status", "--timeout=30s"))
+        expect(f"the table in {screen}", bool(re.search(r"REASON\n(.*\n)*n3 .* down .* it does not run\n", screen)))
+        finds(n1.command("doctor"), members="warning: n3: down: it does not run")
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", n3.data_dir], check=True)
+        try:
+            expect_condition(shows(n3, "degraded", "--timeout=30s", states={"n3": "down"}), "n3", "down", "its disk is full")
+            finds(n3.command("doctor"), members="warning: n3: down: its disk is full.* -> .*conclave clean")
+        finally:
+            subprocess.run(["umount", n3.data_dir], check=True)
 
 
 def test_doctor_compares_jwt_keys(target):
@@ -151,7 +174,7 @@ def test_status_learner_and_file(target):
         doctor = first.command("doctor")
         finds(doctor, learners="ok", config="ok", redundancy="ok")
         must(0, "", *first.admin("member", "add", "n2", "--learner", "--peer-urls", second.peer_url))
-        finds(doctor, learners="warning: .*not started", config="warning: the file does not list the member")
+        finds(doctor, learners="warning: .*has never started", config="warning: the file does not list the member")
         second.configure([first, second], more="initial-cluster-state: existing\nauto-compaction-retention: 168h\nmax-txn-ops: 9\n")
         second.launch()
         finds(doctor, learners="warning: n2 has caught up",
@@ -183,9 +206,9 @@ def test_status_split(target):
         n3.stop()
         n3.configure(hosts, more="force-new-cluster: true\n")
         n3.start()
-        finds(plain, split=f"failed: {n3.client_url} is in incarnation", members="warning.*split",
+        finds(plain, split=f"failed: {n3.client_url} belongs to another cluster .*rescue", members="warning.*split",
               redundancy="warning.* -> The cluster is split")
-        shows(n1, "failed", states={"n3": "foreign"}, failures_tolerated=0)
+        expect_condition(shows(n1, "failed", states={"n3": "foreign"}, failures_tolerated=0), "n3", "down", "it belongs to another cluster")
         shows(n3, "failed", "--timeout=30s", voters=1, quorum=True)  # Only its file leads to the others.
         finds(n3.command("doctor", "--timeout=30s"), config="warning: force-new-cluster is still set")
         n3.back_up()
@@ -193,7 +216,7 @@ def test_status_split(target):
         shutil.rmtree(n3.data_dir)
         n3.configure([n3], cluster_name="other")
         n3.start()
-        finds(n2.command("doctor"), split=f"failed: {n3.client_url} is in cluster.* -> .*keep a copy")
+        finds(n2.command("doctor"), split=f"failed: {n3.client_url} belongs to another cluster .*its ID is.* -> .*keep a copy")
         finds(n3.command("doctor"), backup="warning: none")  # Its files are of the former cluster.
         shows(n1, "failed", "--timeout=30s", states={"n3": "foreign"}, quorum=True)  # Both sides accept writes.
         must(0, "", *n3.admin("member", "add", "n4", "--peer-urls", f"https://127.0.0.44:{cluster.peer_port}"))
@@ -265,7 +288,8 @@ def test_status_left_behind(target):
                            f"--listen-peer-urls={n2.peer_url}", f"--initial-advertise-peer-urls={n2.peer_url}",
                            f"--listen-client-urls={n2.client_url}", f"--advertise-client-urls={n2.client_url}"]
         n2.launch()
-        finds(n1.command("doctor", "--timeout=1s"), split=f"failed: {n2.client_url} is in cluster", open="ok: n1 .* or a login",
+        finds(n1.command("doctor", "--timeout=1s"), split=f"failed: {n2.client_url} belongs to another cluster .*its ID is",
+              open="ok: n1 .* or a login",
               quorum="failed: .* -> The cluster is split")
     return "etcd is not taken for a member"
 
@@ -355,7 +379,7 @@ def failing_connect(cluster):
 def lone_half(cluster):
     n1, n2 = cluster.members
     n2.stop()
-    shows(n1, "failed", states={"n1": "no leader"})
+    expect_condition(shows(n1, "failed", states={"n1": "no leader"}), "n1", "no quorum", "it has no leader")
     return n1, n2
 
 

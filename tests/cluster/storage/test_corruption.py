@@ -153,7 +153,7 @@ def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
         ctl(odd, "endpoint", "hashkv")
         ctl(odd, "snapshot", "save", f"{cluster.dir}/odd.db")
         findings = conclavectl(leader, "doctor", "--sample=0")[1]
-        lib.expect_in("its keyspace differs", findings)
+        lib.expect_in("repairing: its data differs", findings)
         lib.expect_in("voters: 3 of 3 available", findings)
         cluster.links.reconnect()
         until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)

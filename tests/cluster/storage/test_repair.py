@@ -13,6 +13,7 @@ import urllib.request
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
+from tests.cluster.shared.advice import follow
 from tests.cluster.shared.damage import conclavectl, damage, digests, exits, flip, put_keys
 from tests.cluster.shared.membership import HEALING, add_member, ctl, ids, make_spare, wait_spare, wait_voters
 from tests.cluster.shared.snapshots import restore_args, run
@@ -178,7 +179,7 @@ def test_repair_waits_for_a_quorum(target):
         wait_reason(second, "the WAL is corrupt; waiting for a quorum")
         for m in first, second:
             serves_nothing(m)
-        if "is under repair" not in doctor(first):
+        if "is repairing its data" not in doctor(first):
             raise Failure(doctor(first))
         if not os.path.exists(path(first, "db", "CORRUPT")):
             raise Failure("the finding is not durable")
@@ -569,7 +570,7 @@ def test_repair_sole_voter(target):
         said = exits(m, "The log is complete", "conclave restore")
         if evidence != (digests(path(m, "db")), digests(path(m, "wal")), sorted(os.listdir(path(m)))):
             raise Failure("the start changed files")
-        os.rename(*re.search(r"`mv (\S+) (\S+)`", said).groups())
+        follow(m, re.search(r"`(conclave reset [^`]+)`", said)[1])
         shutil.copytree(path(m, "wal"), m.data_dir + ".wal")
         comes_back()
         fill(cluster.start().members[0])
