@@ -11,6 +11,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/gatewayd_raftd.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
@@ -44,7 +45,6 @@
 #include "raftd/repair/rejoin.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/moves.h"
-#include "raftd/members/abilities.h"
 #include "raftd/requests/proposals.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/questions.h"
@@ -241,6 +241,18 @@ static void on_snap_done(struct raftd *r, const struct ipc_frame *f)
     consensus_arm(r->consensus);
 }
 
+static int on_cluster_version(struct raftd *r, uint64_t version)
+{
+    if (version < CLUSTER_VERSION_MIN || version > CLUSTER_VERSION_MAX)
+        return -EBADMSG;
+    if (version <= r->self.cluster_version)
+        return 0;
+    r->self.cluster_version = (unsigned int)version;
+    readies_raise_format(r->readies, r->self.cluster_version);
+    peers_require_version(r->peers, r->self.cluster_version);
+    return 0;
+}
+
 static int dispatch_stored(struct raftd *r, const struct ipc_frame *f)
 {
     switch (f->type) {
@@ -283,14 +295,8 @@ static int dispatch_stored(struct raftd *r, const struct ipc_frame *f)
     case PROTO_V2_BEGUN:
         proposer_on_v2_begun(r->proposer);
         return 0;
-    case PROTO_RESERVED_LEASE:
-        abilities_raise_format(&r->self, PEER_HEADER_KNOWS_RESERVED_LEASES);
-        peers_require(r->peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
-        return 0;
-    case PROTO_GRANTS_PAUSED:
-        abilities_raise_format(&r->self, PEER_HEADER_KNOWS_RECOVERY);
-        peers_require(r->peers, PEER_HEADER_KNOWS_RECOVERY);
-        return 0;
+    case PROTO_CLUSTER_VERSION:
+        return on_cluster_version(r, f->id);
     default:
         return -EBADMSG;
     }

@@ -160,15 +160,11 @@ static void make_members(struct raftd *r)
     });
 }
 
-/* Releases up to 0.2.0 report only a repair. */
-static enum member_state presume_state(void *user, uint64_t id)
+static bool refuses_log(void *user, uint64_t id)
 {
     const struct raftd *r = user;
 
-    if (peer_logs_refuses(r->logs, id))
-        return MEMBER_REPAIRING_WAL;
-    return condition_of(r->condition, id) == CONDITION_REPAIRING ? MEMBER_REPAIRING_KEYSPACE
-                                                                 : MEMBER_SERVING;
+    return peer_logs_refuses(r->logs, id);
 }
 
 static void make_states(struct raftd *r)
@@ -178,7 +174,7 @@ static void make_states(struct raftd *r)
         .peers = r->peers,
         .members = membership_members(r->membership),
         .tables = r->tables,
-        .presume = presume_state,
+        .refuses_log = refuses_log,
         .user = r,
     });
 }
@@ -220,7 +216,6 @@ static void make_keyspace(struct raftd *r)
         .membership = r->membership,
         .contacts = r->contacts,
         .hashes = r->hashes,
-        .peers = r->peers,
     });
     r->snap_sender = snap_sender_new(&(struct snap_sender_args){
         .self = &r->self,
@@ -506,6 +501,7 @@ static void make_upkeep(struct raftd *r)
         .corruption = r->corruption,
     });
     r->publisher = publisher_new(&(struct publisher_args){
+        .peers = r->peers,
         .self = &r->self,
         .consensus = r->consensus,
         .members = membership_members(r->membership),

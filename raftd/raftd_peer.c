@@ -39,6 +39,7 @@
 #include "raftd/requests/questions.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
+#include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/reach.h"
 #include "raftd/upkeep/succession.h"
 
@@ -135,11 +136,9 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return messenger_on_frame(r->messenger, h, f);
     case PEER_HELLO:
         return on_hello(r, h, f->body);
-    case PEER_PROPOSE:
     case PEER_PROPOSE_IN_TERM:
     case PEER_PROPOSE_FOR_KEY:
         return forwarded_on_frame(r->forwarded, h->from, f);
-    case PEER_PROPOSE_FAILED:
     case PEER_PROPOSE_FAILED_IN_TERM:
         return proposals_on_refused(r->proposals, f);
     case PEER_MEMBERS_QUERY:
@@ -233,6 +232,7 @@ static void on_up(void *user, uint64_t id)
     if (!takes_part(r))
         return;
     contacts_tell_removed(r->contacts, id);
+    publisher_raise_version(r->publisher);
     raftd_flush_proposals(r);
 }
 

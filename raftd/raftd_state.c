@@ -262,11 +262,9 @@ static void tick_without_leader(struct raftd *r)
         served_write(&s->served, status->last_index, false);
 }
 
-/* Earlier releases order candidates by ID, and two that each expect the other to give way stall. */
 static uint32_t rank_in_elections(const struct raftd *r)
 {
-    if (r->state.standing.disk_is_slow || r->state.facts.disk_is_full ||
-        states_reaches_earlier_release(r->states))
+    if (r->state.standing.disk_is_slow || r->state.facts.disk_is_full)
         return 0;
     return (uint32_t)MIN(r->self.conf->leader_priority, (uint64_t)UINT32_MAX - 1) + 1;
 }

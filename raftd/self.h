@@ -1,6 +1,6 @@
 /*
  * The facts about this member and this process that nearly every object reads. They are set during
- * the start, and only `stopping` changes afterwards. No other object can be reached from here.
+ * the start, and only the last two change afterwards. No other object can be reached from here.
  */
 #ifndef CONCLAVE_RAFTD_SELF_H
 #define CONCLAVE_RAFTD_SELF_H
@@ -26,7 +26,8 @@ struct raftd_self {
     uint64_t generation;
     uint64_t process; /* random; tells other members which process writes this member's log */
     uint64_t request_timeout_ms;
-    int64_t started_ns; /* unix time */
+    int64_t started_ns;           /* unix time */
+    unsigned int cluster_version; /* as stored has reported it; 0 until then */
     bool stopping;
 };
 

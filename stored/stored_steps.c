@@ -147,8 +147,8 @@ void stored_steps_activate(struct stored *s, uint64_t id, struct bytes why_keep)
         stored_turn_fatal(s->turn, "cannot open the received state");
         return;
     }
-    stored_transfer_activated(s->transfer, id);
     stored_report_state_replaced(s->report);
+    stored_transfer_activated(s->transfer, id);
     after_apply(s);
     stored_turn_request(s->turn);
 }

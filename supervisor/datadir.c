@@ -112,7 +112,7 @@ static int check_writable(const char *path, const char *what, char **ret_why)
     return 0;
 }
 
-/* A missing file means the same number, so a full disk is no reason to refuse the start. */
+/* The file only keeps older releases out, so a full disk is no reason to refuse the start. */
 static void write_initial_format(const char *dir)
 {
     int r = datadir_format_write(dir, DATADIR_FORMAT_INITIAL);

@@ -19,11 +19,11 @@ enum proto_kind {
     PROTO_KIND_TXN = 3,
     PROTO_KIND_COMPACT = 4,
     PROTO_KIND_ALARM = 5,
-    PROTO_KIND_LEASE_GRANT = 6,     /* body: proto_lease_grant */
-    PROTO_KIND_LEASE_REVOKE = 7,    /* body: etcdserverpb.LeaseRevokeRequest */
-    PROTO_KIND_MEMBER_ATTR = 8,     /* body: proto_member: raftd tells name and client_urls of id */
-    PROTO_KIND_CLUSTER_VERSION = 9, /* body: text "3.7.0" */
-    PROTO_KIND_CONF_CHANGE = 10,    /* in entries of type conf: body: proto_conf_change */
+    PROTO_KIND_LEASE_GRANT = 6,  /* body: proto_lease_grant */
+    PROTO_KIND_LEASE_REVOKE = 7, /* body: etcdserverpb.LeaseRevokeRequest */
+    PROTO_KIND_MEMBER_ATTR = 8,  /* body: proto_member: raftd tells name and client_urls of id */
+    PROTO_KIND_ETCD_VERSION = 9, /* body: text "3.7.0", what etcd's API calls the cluster version */
+    PROTO_KIND_CONF_CHANGE = 10, /* in entries of type conf: body: proto_conf_change */
     PROTO_KIND_LEASE_GRANT_RESERVED = 11, /* see proto_lease_grant_kind */
 
     /* what the leader's stored says of leases; without effect unless it is still the one that
@@ -37,8 +37,8 @@ enum proto_kind {
     PROTO_KIND_AUTH_ENABLE = 31,
     PROTO_KIND_AUTH_DISABLE = 32,
     /* A login. Identity: who logged in; body: SHA-256 of the token's letters.
-     * Or the end of tokens. Body: u64: all tokens up to this index, or 0; then such digests. The
-     * outcome is part of the chain hash, so it is OUT_MALFORMED, as in releases up to 0.2.0. */
+     * Or the end of tokens. Body: u64: all tokens up to this index, or 0; then such digests. Its
+     * outcome is OUT_MALFORMED, and must stay so, because it is part of the chain hash. */
     PROTO_KIND_AUTH_TOKEN = 33,
     PROTO_KIND_USER_ADD = 34,
     PROTO_KIND_USER_DELETE = 35,
@@ -52,10 +52,11 @@ enum proto_kind {
     PROTO_KIND_DOWNGRADE = 50, /* body: text "3.6.0", the target; empty: none, or none any more */
     PROTO_KIND_CONTENTS = 51,  /* no body, no change: every stored tells its raftd CONTENTS */
     PROTO_KIND_RECOVERY = 52,  /* body: proto_recovery (recovery.h) */
+    PROTO_KIND_CLUSTER_VERSION = 53, /* body: u8 (cluster_version.h) */
 
     /* API 2: bodies are in lib/proto/v2.h */
-    /* Every member knows the kinds below, they may be used. Body: empty, or after a migration
-     * proto_u64: the leader's unix time, ns. Release 0.1.0 ignores it. */
+    /* Precedes the first entry of the kinds below. Body: empty, or after a migration proto_u64: the
+     * leader's unix time, ns. */
     PROTO_KIND_V2_BEGIN = 55,
     PROTO_KIND_V2_WRITE = 56, /* body: proto_v2_write */
     PROTO_KIND_V2_AUTH = 57,  /* body: proto_v2_auth_change */
@@ -116,8 +117,7 @@ static inline bool proto_lease_is_reserved(int64_t id)
     return (uint64_t)id - PROTO_LEASE_RESERVED_FIRST < PROTO_LEASE_RESERVED_COUNT;
 }
 
-/* Releases up to 0.3.0 refuse a LEASE_GRANT of such an ID, so every release has to. The other kind
- * grants it, and is kept from them (raftd/members/abilities.h). */
+/* A LEASE_GRANT of such an ID fails, and must do so again when a log is replayed. */
 static inline enum proto_kind proto_lease_grant_kind(int64_t id)
 {
     return proto_lease_is_reserved(id) ? PROTO_KIND_LEASE_GRANT_RESERVED : PROTO_KIND_LEASE_GRANT;

@@ -126,10 +126,9 @@ enum proto_type {
     PROTO_FORWARD = 81, /* id: call id; body: request for the leader's stored, opaque to raftd */
     PROTO_FORWARD_REPLY = 82, /* id of the FORWARDED; body: proto_forward_reply */
     PROTO_CONTENTS = 85, /* id: 0; body: proto_contents: when it begins to read, and the result */
-    PROTO_FINGERPRINT = 157, /* id: 0; body: proto_fingerprint */
-    PROTO_V2_BEGUN = 156, /* id: 0; body empty: API 2 is in use, so every member has to know it */
-    PROTO_RESERVED_LEASE = 158, /* likewise: a client's lease has a reserved ID (entry.h) */
-    PROTO_GRANTS_PAUSED = 159,  /* likewise: a recovery pauses the grants of leases (recovery.h) */
+    PROTO_FINGERPRINT = 157,     /* id: 0; body: proto_fingerprint */
+    PROTO_V2_BEGUN = 156,        /* id: 0; body empty: a V2_BEGIN has been applied */
+    PROTO_CLUSTER_VERSION = 158, /* id: the version, before any message that depends on it */
 
     /* both */
     PROTO_SNAP_CHUNK = 63, /* id: transfer id; body: proto_snap_chunk */

@@ -31,7 +31,7 @@ static char *check_default_place(const char *member_dir, const char *wal_dir,
                            (has_other && wal_head_number(&configured) == record->log)))
         return NULL;
     if (record == NULL && has_owner && has_other)
-        return NULL; /* An earlier release has run with this wal-dir. */
+        return NULL; /* The directory is from before there were records. */
     command = advice_move_wal(usual, wal_dir);
     return xasprintf("the WAL of the keyspace in %s is in %s, but wal-dir is %s%s, as after a "
                      "restore without --wal-dir. Nothing was changed. Run `%s` and start again",

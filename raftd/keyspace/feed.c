@@ -25,9 +25,6 @@
 #include "raftd/members/contacts.h"
 #include "raftd/members/membership.h"
 #include "raftd/members/table.h"
-#include "raftd/peer/peer_msg.h"
-#include "raftd/peer/peers.h"
-#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 
 enum {
@@ -54,7 +51,7 @@ struct feed {
     } enable;
     struct list conf_pending;
     struct commit_time commit_time;
-    bool cluster_version_seen;
+    bool etcd_version_seen;
     uint64_t recovery_index; /* of this member's first entry of that kind that was delivered */
     uint64_t malformed_count;
 };
@@ -129,14 +126,8 @@ static void note_entry(struct feed *f, const struct raft_entry *e, struct proto_
     }
     if (e->type == RAFT_ENTRY_CONF)
         note_conf(f, e, ret->body);
-    if (ret->kind == PROTO_KIND_CLUSTER_VERSION)
-        f->cluster_version_seen = true;
-    /* With a snapshot in place of the entry, an earlier release would grant leases during the pause.
-     * A restore or rescue may have written the entry directly, without raising the format. */
-    if (ret->kind == PROTO_KIND_RECOVERY) {
-        abilities_raise_format(f->args.self, PEER_HEADER_KNOWS_RECOVERY);
-        peers_require(f->args.peers, PEER_HEADER_KNOWS_RECOVERY);
-    }
+    if (ret->kind == PROTO_KIND_ETCD_VERSION)
+        f->etcd_version_seen = true;
     if (ret->kind == PROTO_KIND_RECOVERY && ret->origin_member == f->args.self->member_id &&
         f->recovery_index == 0)
         f->recovery_index = e->index;
@@ -371,9 +362,9 @@ bool feed_is_congested(const struct feed *f)
     return consensus_status(f->args.consensus)->commit_index > f->applied_index + APPLY_GAP_MAX;
 }
 
-bool feed_saw_cluster_version(const struct feed *f)
+bool feed_saw_etcd_version(const struct feed *f)
 {
-    return f->cluster_version_seen;
+    return f->etcd_version_seen;
 }
 
 uint64_t feed_recovery_index(const struct feed *f)

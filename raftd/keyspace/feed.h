@@ -14,7 +14,6 @@ struct consensus;
 struct contacts;
 struct feed;
 struct hashes;
-struct peers;
 struct proto_applied;
 struct proto_hello;
 struct proto_payload;
@@ -39,7 +38,6 @@ struct feed_args {
     struct membership *membership;
     struct contacts *contacts;
     struct hashes *hashes;
-    struct peers *peers;
 };
 
 struct feed *feed_new(const struct feed_args *args);
@@ -71,8 +69,8 @@ uint64_t feed_durable_index(const struct feed *f);
 uint64_t feed_keyspace_bytes(const struct feed *f);
 /* Whether stored is so far behind the commit index that proposals have to wait. */
 bool feed_is_congested(const struct feed *f);
-/* Whether this process has delivered a CLUSTER_VERSION entry. */
-bool feed_saw_cluster_version(const struct feed *f);
+/* Whether this process has delivered an ETCD_VERSION entry. */
+bool feed_saw_etcd_version(const struct feed *f);
 /* The index of a RECOVERY entry of this member that this process has delivered, or 0. */
 uint64_t feed_recovery_index(const struct feed *f);
 /* The number of delivered entries whose payload could not be read. */

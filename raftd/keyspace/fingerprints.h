@@ -8,7 +8,7 @@
  * member has applied the most changes. Only then does the size of a group count.
  *
  * All members judge the same fingerprints, those of every voter as of one entry, and so choose the
- * same reference. A member of an earlier release reports none, and nothing is judged meanwhile.
+ * same reference.
  */
 #ifndef CONCLAVE_RAFTD_KEYSPACE_FINGERPRINTS_H
 #define CONCLAVE_RAFTD_KEYSPACE_FINGERPRINTS_H

@@ -21,8 +21,6 @@
 #include "raftd/self.h"
 
 enum { HASH_EVERY_TICKS = 10, HASH_RING = 4096 };
-/* Releases up to 0.3.0 have only these bits of a contents hash. The others cover the metadata. */
-static const uint64_t earlier_contents_mask = (UINT64_C(1) << 33) - 1;
 
 struct peer_hashes {
     uint64_t id, index, hash;
@@ -292,14 +290,7 @@ static void tell_hashes(struct hashes *h)
             continue;
         m.contents_hash = h->contents.hash;
         m.is_copy = h->is_copy;
-        if (peers_lacks(h->args.peers, h->args.members->list[i].id,
-                        PEER_HEADER_KNOWS_RESERVED_LEASES)) {
-            m.contents_hash &= earlier_contents_mask;
-            m.is_copy = false;
-        }
-        m.fingerprint = peers_knows_repair(h->args.peers, h->args.members->list[i].id)
-                            ? h->fingerprint
-                            : (struct proto_fingerprint){0};
+        m.fingerprint = h->fingerprint;
         peer_hash_encode(b, &m);
         peers_end(h->args.peers);
     }
@@ -531,18 +522,10 @@ size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id)
 {
     const struct peer_hashes *p = find_peer(h, id);
-    struct proto_contents told =
-        id == h->args.self->member_id ? h->contents : (struct proto_contents){0};
 
     if (p != NULL)
-        told = p->contents;
-    for (size_t i = 0; i < h->peer_hash_count; i++) {
-        struct proto_contents other = h->peer_hashes[i].contents;
-
-        if (other.index == told.index && other.hash != 0 && other.hash <= earlier_contents_mask)
-            told.hash &= earlier_contents_mask;
-    }
-    return told;
+        return p->contents;
+    return id == h->args.self->member_id ? h->contents : (struct proto_contents){0};
 }
 
 bool hashes_counts_agree(const struct hashes *h)

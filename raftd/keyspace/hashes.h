@@ -73,8 +73,7 @@ bool hashes_diverged(const struct hashes *h);
 bool hashes_forbid_reads(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
-/* The newest contents hash of any member, this one included. It is all zero if there is none. If a
- * member of an earlier release has hashed the same entry, it covers only what that member's does. */
+/* The newest contents hash of any member, this one included. It is all zero if there is none. */
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id);
 /* Whether the voters' fingerprints have been judged, and had the same count of grants. */
 bool hashes_counts_agree(const struct hashes *h);

@@ -61,7 +61,6 @@ struct snap_receiver {
     uint64_t begun_ms, progress_ms;
     uint64_t received_bytes, consumed_bytes; /* passed to stored; acknowledged by it */
     bool has_last_chunk;
-    bool sender_resumes;             /* Releases up to 0.3.0 give up when a connection breaks. */
     uint64_t cut_ms;                 /* when one broke; 0: a chunk has arrived since */
     enum peer_comparison comparison; /* of the sender's keyspace */
     bool may_have_forked;            /* from the sender's history */
@@ -222,8 +221,6 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
     in->received_bytes = in->consumed_bytes = in->cut_ms = 0;
     in->has_last_chunk = false;
-    in->sender_resumes = peers_is_up(in->args.peers, from) &&
-                         !peers_lacks(in->args.peers, from, PEER_HEADER_KNOWS_RESERVED_LEASES);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
     buf_append_bytes(&in->meta, m.meta);
@@ -521,7 +518,7 @@ void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id)
 {
     if (!awaits_fetched_chunk(in) || in->from != peer_id)
         return;
-    if (!in->sender_resumes || in->consumed_bytes == 0)
+    if (in->consumed_bytes == 0)
         in_fail(in, OUT_CANCELED, "the connection broke");
     else if (in->cut_ms == 0)
         in->cut_ms = self_now_ms(in->args.self);

@@ -48,7 +48,6 @@ struct outgoing {
     uint64_t index_min, total_bytes; /* of this member's keyspace when the transfer began */
     uint64_t sent_bytes, acked_bytes;
     struct list unacked;
-    bool receiver_resumes; /* Releases up to 0.3.0 reject a repeated chunk. */
     /* Chunks may be lost, until one is acknowledged that was first sent after the last cut or resend. */
     bool was_cut;
     uint64_t doubtful_bytes; /* sent_bytes at that time */
@@ -203,7 +202,7 @@ static void enqueue(struct snap_sender *s, uint64_t peer_id, bool fetched)
 static void out_cut(struct snap_sender *s, struct outgoing *out)
 {
     out->doubtful_bytes = out->sent_bytes;
-    if (out->receiver_resumes && out->acked_bytes != 0)
+    if (out->acked_bytes != 0)
         out->was_cut = true;
     else
         out_abort(s, out, "the connection broke");
@@ -248,11 +247,6 @@ struct snap_progress snap_sender_progress(struct snap_sender *s, uint64_t peer_i
 
 /* ---- frames ---- */
 
-static bool is_later_than_0_3(const struct snap_sender *s, uint64_t peer_id)
-{
-    return !peers_lacks(s->args.peers, peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES);
-}
-
 int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
 {
     struct outgoing *out = out_by_id(s, f->id);
@@ -267,7 +261,7 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
         return -EBADMSG;
     }
     out->index = meta.index;
-    /* Only the main connection tells which fields the receiver knows. */
+    /* The receiver responds only while the main connection is up. */
     b = peers_is_up(s->args.peers, out->peer_id)
             ? peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_META)
             : NULL;
@@ -277,9 +271,7 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     }
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
-    out->receiver_resumes = is_later_than_0_3(s, out->peer_id);
-    if (is_later_than_0_3(s, out->peer_id))
-        m.comparison = s->args.get_comparison(s->args.user);
+    m.comparison = s->args.get_comparison(s->args.user);
     peer_snap_meta_encode(b, &m);
     peers_end(s->args.peers);
     return 0;

@@ -232,8 +232,7 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
 
     if (consensus_raft(f->args.consensus) == NULL && !f->is_in_repair)
         return;
-    if (!peers_is_up(f->args.peers, o->id) ||
-        peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS)) {
+    if (!peers_is_up(f->args.peers, o->id)) {
         o->told_edition[lane] = f->edition; /* until forks_on_up */
         return;
     }
@@ -261,11 +260,6 @@ void forks_on_up(struct forks *f, uint64_t id)
         return;
     vouches_on_up(f->vouches, id, f->seen.commit);
     memset(o->told_edition, 0, sizeof(o->told_edition));
-    /* A process of an earlier release would never take its predecessor's claim back. */
-    if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
-        other_fini(o);
-        *o = (struct other){.id = id};
-    }
     tell(f, o, PEER_LANE_MAIN);
 }
 

@@ -152,7 +152,7 @@ void known_logs_hear(struct known_logs *k, const struct log_claim *c)
             return; /* a copy that has done nothing yet */
         if (wrote(known)) {
             better.to = end_of_epoch(MAX(known->to, c->to));
-            better.process = 0; /* Release 0.1.0 accepts the process that a note names. */
+            better.process = 0; /* Neither of the two is the right one. */
         }
     } else if (known != NULL && known->to >= c->to) {
         /* The note is of an earlier process, or of another log that has promised less. */

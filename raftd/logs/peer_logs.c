@@ -241,7 +241,7 @@ void peer_logs_on_up(struct peer_logs *l, uint64_t id)
         peers_mute(l->args.peers, o->connection, true);
         o->connection = 0;
     }
-    if (o != NULL && peers_knows_logs(l->args.peers, id))
+    if (o != NULL && peers_is_up(l->args.peers, id))
         tell_all(l, o);
 }
 
@@ -252,7 +252,7 @@ void peer_logs_tell(struct peer_logs *l, uint64_t id, enum peer_lane lane)
     struct buf *b;
 
     forks_tell(l->args.forks, id, lane);
-    if (o == NULL || o->told_to[lane] >= to || !peers_knows_logs(l->args.peers, id))
+    if (o == NULL || o->told_to[lane] >= to || !peers_is_up(l->args.peers, id))
         return;
     b = peers_begin(l->args.peers, id, lane, PEER_DURABLE);
     if (b == NULL)
@@ -327,7 +327,7 @@ static bool take_claim(struct peer_logs *l, const struct peer_frame *f, const st
     peers_mute(l->args.peers, f->connection, !counts);
     /* The member may have had no log yet when our connection was made. A refused member needs
      * the notes to find out that it has to end. */
-    if ((is_first || !counts) && peers_knows_logs(l->args.peers, o->id))
+    if ((is_first || !counts) && peers_is_up(l->args.peers, o->id))
         tell_all(l, o);
     return counts;
 }
@@ -530,9 +530,9 @@ bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
     if (peer_logs_is_out(l) || forks_refuses(l->args.forks, h->from))
         return false;
     if (h->lane == PEER_LANE_ENTRIES && (o == NULL || !is_of_claimant(o, h, f)))
-        return false; /* Every release that has this lane makes claims. */
+        return false;
     if (o == NULL || (h->lane == PEER_LANE_MAIN && f->connection > o->connection))
-        return !peers_knows_logs(l->args.peers, h->from); /* Its claim follows otherwise. */
+        return !peers_is_up(l->args.peers, h->from); /* Its claim follows otherwise. */
     if (h->lane == PEER_LANE_MAIN && f->connection < o->connection)
         return false;
     /* Only Raft messages carry promises, and Raft repeats them. A proposal is sent once, and must
@@ -623,7 +623,7 @@ void peer_logs_tick(struct peer_logs *l)
 
         if (!peers_has(l->args.peers, o->id))
             *o = l->others[--l->count];
-        else if (peers_knows_logs(l->args.peers, o->id) &&
+        else if (peers_is_up(l->args.peers, o->id) &&
                  (o->told_changes != l->known->changes || is_refused(o)))
             tell_all(l, o);
         else

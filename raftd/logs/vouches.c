@@ -137,8 +137,6 @@ void vouches_on_up(struct vouches *v, uint64_t id, uint64_t commit)
 
     if (o == NULL || o->dialled_process == process)
         return;
-    if (peers_lacks(v->peers, id, PEER_HEADER_KNOWS_FORKS))
-        *o = (struct other){.id = id};
     o->dialled_process = process;
     note_restart(v, id, commit);
 }

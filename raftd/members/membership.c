@@ -184,8 +184,6 @@ NORETURN static void become_spare(struct membership *ms, const struct raftd_memb
                 "the member has been removed from the cluster");
 }
 
-/* Both messages must keep the words "removed from the cluster": during an upgrade, a supervisor
- * of release 0.1.0-early may have started this raftd, and it ignores the exit status. */
 NORETURN void membership_end_removed(struct membership *ms, const struct raftd_members *members)
 {
     const struct raftd_self *self = ms->args.self;

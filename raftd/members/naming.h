@@ -1,7 +1,7 @@
 /*
  * Chooses the name that a member publishes, so that no two members get the same one.
  *
- * The entry that sets a name cannot be refused, because members of earlier releases would apply it.
+ * The entry that sets a name cannot be refused, because its result must stay the same on replay.
  * Nor can the member exit, because it may be a voter that the quorum needs. So a member whose name
  * is taken appends its ID, and drops that again when the name is free. Members that had the same
  * name before keep it.

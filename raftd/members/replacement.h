@@ -9,7 +9,7 @@
  *
  * A successor's id is derived from the id of the member that it replaces. The member table alone
  * thus tells a new leader how far a replacement has come, learners that an operator added are never
- * touched, and the entries are ordinary membership changes, which every release executes.
+ * touched, and the entries are ordinary membership changes.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_REPLACEMENT_H
 #define CONCLAVE_RAFTD_MEMBERS_REPLACEMENT_H

@@ -26,10 +26,8 @@ enum {
 
 /* Numbers and layouts stay: members of other versions know them. */
 enum peer_type {
-    PEER_HELLO = 1,          /* peer_hello: first frame after each connect */
-    PEER_RAFT = 2,           /* a raft_msg */
-    PEER_PROPOSE = 3,        /* a proto_payload for the leader, as gatewayd made it */
-    PEER_PROPOSE_FAILED = 4, /* peer_propose_failed: it did not enter the log */
+    PEER_HELLO = 1, /* peer_hello: first frame after each connect */
+    PEER_RAFT = 2,  /* a raft_msg */
     /* bytes: the asker's peer URLs; between applicants, then its list and the u64 founder. It alone needs no cluster id */
     PEER_MEMBERS_QUERY = 5,
     PEER_MEMBERS = 6,        /* peer_members */
@@ -43,54 +41,37 @@ enum peer_type {
     PEER_FORWARD_REPLY = 14, /* peer_forward_reply */
     PEER_PING = 15,          /* u64: the sender's clock; answered with */
     PEER_PONG = 16,          /* the same */
-    /* Only to who answered with PEER_HEADER_KNOWS_LOGS; others end the connection: */
-    PEER_LOGS = 17,    /* struct log_claim, repeated: the sender's own, then what it knows */
-    PEER_DURABLE = 18, /* u64: so far has `to` of the sender's own come */
-    /* Only to a member that answered with PEER_HEADER_KNOWS_TERMS, and back. Both have a u64 term
-     * before the body of their namesake. The proposal enters the log in that term or never. */
+    PEER_LOGS = 17,          /* struct log_claim, repeated: the sender's own, then what it knows */
+    PEER_DURABLE = 18,       /* u64: so far has `to` of the sender's own come */
+    /* u64 term, then a proto_payload for the leader. It enters the log in that term or never. */
     PEER_PROPOSE_IN_TERM = 19,
-    PEER_PROPOSE_FAILED_IN_TERM = 20,
-    /* Only to a member that answered with PEER_HEADER_KNOWS_REPAIR (raftd/repair): */
+    PEER_PROPOSE_FAILED_IN_TERM = 20, /* u64 term, then peer_propose_failed */
     PEER_CONDITION = 21,    /* u8 enum condition_state, u64 repairs, u64 confirmed index */
     PEER_FETCH = 22,        /* u64: send your keyspace if it has applied this index */
     PEER_REJOIN = 23,       /* u64: the sender's process number; it has lost its log */
     PEER_REJOIN_GRANT = 24, /* struct rejoin_grant, from the leader */
-    /* Only to a member that answered with PEER_HEADER_KNOWS_REPORTS; bulk connection: */
-    PEER_REPORT_QUERY = 25, /* a proto_report */
+    PEER_REPORT_QUERY = 25, /* a proto_report; bulk connection */
     PEER_REPORT = 26,       /* the same */
-    /* Only to a member that answered with PEER_HEADER_KNOWS_STATES: */
-    PEER_STATE = 27, /* struct member_report (raftd/state) */
-    /* Only to a member that answered with PEER_HEADER_KNOWS_REVOKED: */
+    PEER_STATE = 27,        /* struct member_report (raftd/state) */
+    /* Only to a member that answered with PEER_HEADER_IS_MANAGED: */
     PEER_REVOKED = 28,         /* key IDs of 64 hex digits each */
     PEER_PROPOSE_FOR_KEY = 29, /* u64: the tag of the client's key; then as PEER_PROPOSE_IN_TERM */
-    /* Only to a member that answered with PEER_HEADER_KNOWS_FORKS: u64 process, u64 sequence, u64 the
+    /* u64 process, u64 sequence, u64 the
      * receiver's process if it is refused, the u64 IDs of the members vouched for and a 0,
      * bytes with a struct proof_record after another, struct fork_claim */
     PEER_FORK_CLAIM = 30,
     PEER_TYPE_MAX = PEER_FORK_CLAIM,
 };
 
-/* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
- * process number of the answering member's log claim; 0: it has none yet. */
-#define PEER_HEADER_KNOWS_LOGS 0x80000000u
-#define PEER_HEADER_KNOWS_V2 0x40000000u              /* it can execute entries of API 2 */
-#define PEER_HEADER_KNOWS_RESERVED_LEASES 0x00040000u /* and PROTO_KIND_LEASE_GRANT_RESERVED */
-#define PEER_HEADER_KNOWS_RECOVERY 0x00002000u        /* and PROTO_KIND_RECOVERY */
-#define PEER_HEADER_KNOWS_TERMS 0x20000000u           /* it takes PEER_PROPOSE_IN_TERM */
-#define PEER_HEADER_KNOWS_REPAIR 0x10000000u
-#define PEER_HEADER_INTRODUCES 0x08000000u /* a peer_introduction follows the header */
-/* It binds membership changes to a term too, and tells a member of its removal in any case. */
-#define PEER_HEADER_KNOWS_HANDOVER 0x04000000u
-#define PEER_HEADER_KNOWS_REPORTS 0x02000000u
-#define PEER_HEADER_KNOWS_STATES 0x01000000u  /* It is of a release after 0.2.0. */
-#define PEER_HEADER_KNOWS_REVOKED 0x00800000u /* It also has managed certificates. */
-#define PEER_HEADER_KNOWS_TIMES 0x00400000u   /* Its stored takes PROTO_FORWARD_TIMES. */
-/* Its stored takes PROTO_FORWARD_RENEWALS. */
-#define PEER_HEADER_KNOWS_RENEWALS 0x00100000u
-#define PEER_HEADER_KNOWS_FORKS 0x00008000u
+/* In `lane` of an answer. `generation` is then the process number of the answering member's log claim;
+ * 0: it has none yet. */
+#define PEER_HEADER_VERSION_SHIFT 4 /* eight bits: the highest cluster version that it supports */
+/* Release 0.4.0 sets all of these in place of a version, and sends less to a member that lacks any. */
+#define PEER_HEADER_VERSION_4 0xf7568000u
+#define PEER_HEADER_INTRODUCES 0x08000000u   /* a peer_introduction follows the header */
+#define PEER_HEADER_IS_MANAGED 0x00800000u   /* It has managed certificates. */
 #define PEER_HEADER_HAS_REPLACED 0x00004000u /* has_replaced_caller of its introduction */
-#define PEER_HEADER_TAKES_OFFERS 0x00020000u
-/* In `lane` of the first header, to a member that takes offers: the receiver may use this connection
+/* In `lane` of the first header: the receiver may use this connection
  * as its own lane of that kind. `generation` is the port at which the sender listens. */
 #define PEER_HEADER_OFFER 0x00010000u
 
@@ -105,8 +86,7 @@ void peer_header_encode(struct buf *b, const struct peer_header *h);
 int peer_header_read(struct bytes *in,
                      struct peer_header *ret); /* -EBADMSG; -EPROTO: other version */
 
-/* What raftd/identity judges a dialled member by. It leaves in one write with the header, and
- * releases that do not know it drop what they read along with the header. */
+/* What raftd/identity judges a dialled member by. It leaves in one write with the header. */
 struct peer_introduction {
     uint64_t incarnation;
     uint64_t own_log;         /* a digest of the number of this member's WAL */
@@ -159,17 +139,16 @@ int peer_members_decode(struct bytes body, struct peer_members *ret);
 
 /* How far the comparison of a keyspace has come (raftd/upkeep/comparison.h). */
 enum peer_comparison {
-    PEER_COMPARISON_DUE = 0, /* in the background, as for every keyspace of an earlier release */
+    PEER_COMPARISON_DUE = 0,      /* in the background */
     PEER_COMPARISON_MIGRATED = 1, /* The member serves nothing before it. */
     PEER_COMPARISON_RESTORED = 2, /* likewise */
     PEER_COMPARISON_DONE = 3,
 };
 
 struct peer_snap_meta {
-    uint64_t transfer_id, term; /* the leader's term; 0: the response to a PEER_FETCH */
-    struct bytes meta;          /* proto_snap_meta */
-    /* Left out if 0, as it must be for a member without PEER_HEADER_KNOWS_RESERVED_LEASES. */
-    enum peer_comparison comparison;
+    uint64_t transfer_id, term;      /* the leader's term; 0: the response to a PEER_FETCH */
+    struct bytes meta;               /* proto_snap_meta */
+    enum peer_comparison comparison; /* left out if 0 */
 };
 void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m);
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret);
@@ -190,10 +169,8 @@ int peer_snap_end_decode(struct bytes body, struct peer_snap_end *ret);
 struct peer_hash {
     uint64_t index, chain_hash;             /* of the keyspace after executing index */
     uint64_t contents_index, contents_hash; /* as in proto_contents, the newest */
-    /* Left out if its index is 0 and nothing follows, as for a member without PEER_HEADER_KNOWS_REPAIR. */
-    struct proto_fingerprint fingerprint;
-    /* Left out if false, as it must be for a member without PEER_HEADER_KNOWS_RESERVED_LEASES. */
-    bool is_copy;
+    struct proto_fingerprint fingerprint;   /* left out if its index is 0 and nothing follows */
+    bool is_copy;                           /* left out if false */
 };
 void peer_hash_encode(struct buf *b, const struct peer_hash *m);
 int peer_hash_decode(struct bytes body, struct peer_hash *ret);

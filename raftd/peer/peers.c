@@ -246,82 +246,9 @@ bool peers_responds_at(const struct peers *p, uint64_t id, const struct url_list
     return false;
 }
 
-bool peers_knows_logs(const struct peers *p, uint64_t id)
+unsigned int peers_version(const struct peers *p, uint64_t id)
 {
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && peer->knows_logs;
-}
-
-bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && (ability & ~peer->abilities) != 0;
-}
-
-bool peers_knows_repair(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && peer->knows_repair;
-}
-
-bool peers_knows_terms(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && peer->knows_terms;
-}
-
-bool peers_knows_handover(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && peer->knows_handover;
-}
-
-bool peers_knows_reports(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->stats.up && peer->knows_reports;
-}
-
-bool peers_knows_states(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->knows_states;
-}
-
-bool peers_knows_times(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->knows_times;
-}
-
-bool peers_knows_renewals(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->knows_renewals;
-}
-
-bool peers_lacks_states(const struct peers *p, uint64_t id)
-{
-    const struct peer *peer = peers_find(p, id);
-
-    return peer != NULL && peer->has_answered && !peer->knows_states;
-}
-
-bool peers_all_have(const struct peers *p, uint32_t ability)
-{
-    for (size_t i = 0; i < p->count; i++)
-        if (p->list[i]->stats.up && (ability & ~p->list[i]->abilities) != 0)
-            return false;
-    return true;
+    return peers_is_up(p, id) ? peers_find(p, id)->version : 0;
 }
 
 void peers_set_process(struct peers *p, uint64_t process)
@@ -331,7 +258,7 @@ void peers_set_process(struct peers *p, uint64_t process)
 
 uint64_t peers_process(const struct peers *p, uint64_t id)
 {
-    return peers_knows_logs(p, id) ? peers_find(p, id)->process : 0;
+    return peers_is_up(p, id) ? peers_find(p, id)->process : 0;
 }
 
 bool peers_get_stats(const struct peers *p, uint64_t id, struct peer_stats *ret)

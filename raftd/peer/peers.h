@@ -31,7 +31,7 @@ enum peer_lane {
     PEER_LANE_MAIN = 0, /* control: small frames that must not wait */
     PEER_LANE_BULK = 1, /* snapshots and reports */
     /* Entries, proposals, and what has to follow them. It takes frames whenever the main lane does,
-     * and the two end together. A member without PEER_HEADER_KNOWS_STATES gets them on the main lane. */
+     * and the two end together. */
     PEER_LANE_ENTRIES = 2,
     PEER_LANE_COUNT
 };
@@ -111,17 +111,6 @@ uint64_t peers_responder(const struct peers *p, uint64_t id);
 uint64_t peers_applicant_at(const struct peers *p, uint64_t id);
 /* Whether that member of this cluster responds itself, and at one of these URLs. */
 bool peers_responds_at(const struct peers *p, uint64_t id, const struct url_list *urls);
-bool peers_knows_logs(const struct peers *p, uint64_t id);  /* up, and takes PEER_LOGS */
-bool peers_knows_terms(const struct peers *p, uint64_t id); /* up, and takes PEER_PROPOSE_IN_TERM */
-bool peers_knows_repair(const struct peers *p, uint64_t id); /* up, and takes part in repairs */
-/* It is up, and has answered with PEER_HEADER_KNOWS_HANDOVER. */
-bool peers_knows_handover(const struct peers *p, uint64_t id);
-bool peers_knows_reports(const struct peers *p, uint64_t id); /* up, and takes PEER_REPORT_QUERY */
-/* It announced PEER_HEADER_KNOWS_STATES when it last answered; it may be down now. */
-bool peers_knows_states(const struct peers *p, uint64_t id);
-bool peers_knows_times(const struct peers *p, uint64_t id);    /* likewise */
-bool peers_knows_renewals(const struct peers *p, uint64_t id); /* likewise */
-bool peers_lacks_states(const struct peers *p, uint64_t id);   /* It has answered, and did not. */
 bool peers_knows_revoked(const struct peers *p,
                          uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
 /* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */
@@ -135,11 +124,10 @@ void peers_revoked_pass(struct peers *p, struct bytes sorted);
 void peers_revoked_lead(struct peers *p, bool leads);
 /* Drops the taken keys that `sorted` lacks. 0 or a negative errno. */
 int peers_revoked_keep(struct peers *p, struct bytes sorted);
-/* An ability is a PEER_HEADER_KNOWS_* flag. A member that is down lacks none. */
-bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability);
-bool peers_all_have(const struct peers *p, uint32_t ability);
-/* From here on members without it are not talked to: their state would differ from ours. */
-void peers_require(struct peers *p, uint32_t ability);
+/* The highest cluster version that the member supports. 0: it is down. */
+unsigned int peers_version(const struct peers *p, uint64_t id);
+/* From here on, members that support less are refused: their state would differ from ours. */
+void peers_require_version(struct peers *p, unsigned int version);
 
 /* A random number of this process, for who dials us; and that of who answered at the member's URLs.
  * 0: it is down, or says none. */

@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/log/log.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/tls/tls.h"
 #include "lib/tls/tls_address.h"
 #include "lib/util/macros.h"
@@ -116,14 +117,11 @@ static int answer(struct caller *c)
         ops->introduce != NULL && ops->introduce(c->peers->user, c->header.from, &introduction);
 
     h.to = c->header.from;
-    h.lane =
-        c->header.lane | PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2 | PEER_HEADER_KNOWS_TERMS |
-        PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER | PEER_HEADER_KNOWS_REPORTS |
-        PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES | PEER_HEADER_TAKES_OFFERS |
-        PEER_HEADER_KNOWS_RENEWALS | PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
-        PEER_HEADER_KNOWS_RECOVERY | (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
-        (introduces ? PEER_HEADER_INTRODUCES : 0) |
-        (introduces && introduction.has_replaced_caller ? PEER_HEADER_HAS_REPLACED : 0);
+    h.lane = c->header.lane | PEER_HEADER_VERSION_4 |
+             CLUSTER_VERSION_MAX << PEER_HEADER_VERSION_SHIFT |
+             (peers_are_managed(c->peers) ? PEER_HEADER_IS_MANAGED : 0) |
+             (introduces ? PEER_HEADER_INTRODUCES : 0) |
+             (introduces && introduction.has_replaced_caller ? PEER_HEADER_HAS_REPLACED : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     if (introduces)
@@ -316,6 +314,13 @@ static bool is_foreign(const struct caller *c)
     return peer != NULL && peer->is_foreign;
 }
 
+static bool is_outdated(const struct caller *c)
+{
+    const struct peer *peer = peers_find(c->peers, c->header.from);
+
+    return peer != NULL && peers_is_outdated(c->peers, peer);
+}
+
 static bool has_answered_us(const struct caller *c)
 {
     for (size_t i = 0; i < c->peers->count; i++)
@@ -355,6 +360,8 @@ static int take_frame(struct caller *c, const struct peer_frame *f)
             return refuse(c, "not for this member", &p->totals.refused_receiver);
         if (is_foreign(c) && f->type != PEER_LOGS)
             return 0;
+        if (f->type == PEER_RAFT && is_outdated(c))
+            return 0; /* If it has been upgraded since, Raft repeats the message. */
     }
     /* Former peers of this address send their lists too. A joining member takes one only from a
      * member that it has dialled, and whose incarnation it therefore knows. */

@@ -139,6 +139,7 @@ struct lane {
     uint64_t offer_due_ms; /* 0: none is needed */
     size_t offer_count;
 };
+bool peers_is_outdated(const struct peers *p, const struct peer *peer); /* by its last answer */
 void peers_lane_init(struct lane *l, struct peers *p, struct peer *peer, enum peer_lane kind);
 void peers_lane_fini(struct lane *l);
 void peers_lane_redial(struct lane *l); /* what stands ends, as we are somebody else now */
@@ -202,17 +203,15 @@ struct peer {
     uint64_t down_since_ms, small_segments_until_ms;
     uint64_t measured_ns; /* when the last round trip that counts ended */
     uint64_t steady_ns;   /* since when no pong has been missed */
-    char why[128];        /* it could not be reached the last time */
+    char why[320];        /* it could not be reached the last time */
     enum peer_failure failure;
     bool silence_logged, refusal_logged, update_logged;
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
     bool adoption_logged;        /* since it was last dialed successfully */
     bool may_be_running;         /* It was heard, and has closed no connection since. */
-    bool knows_reports, knows_revoked, takes_offers;
-    bool knows_states, knows_times, knows_renewals, has_answered;
-    uint32_t abilities;                                         /* the flags of its last header */
-    bool knows_logs, knows_terms, knows_repair, knows_handover; /* as it answered last; */
+    bool knows_revoked;          /* as it answered last, like the next ones */
+    unsigned int version;        /* 0: it has not answered */
     uint64_t process;
     uint64_t answered_in; /* its cluster ID; 0 while it is joining */
     uint64_t answered_as; /* its member ID, which a joining member does not know before */
@@ -234,8 +233,8 @@ struct peers {
     char *self_urls;
     struct peer *list[PEERS_MAX];
     size_t count;
-    uint32_t required_abilities;
-    struct lane *current; /* between begin and end */
+    unsigned int required_version; /* if it is above CLUSTER_VERSION_MIN */
+    struct lane *current;          /* between begin and end */
     size_t current_start;
     uint64_t last_ping_ms, probe_began_us;
     struct buf scratch; /* what one read brought; empty between callbacks */

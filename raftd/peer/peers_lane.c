@@ -20,6 +20,7 @@
 #include <string.h>
 #include <sys/uio.h>
 #include "lib/log/log.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
 #include "lib/util/net/tcp.h"
@@ -274,6 +275,25 @@ static int take_introduction(struct lane *l, const struct peer_header *h, struct
     return l->peer->is_foreign ? -EXDEV : 1;
 }
 
+static unsigned int version_of(const struct peer_header *answer)
+{
+    unsigned int version = answer->lane >> PEER_HEADER_VERSION_SHIFT & UINT8_MAX;
+
+    if (version != 0)
+        return version;
+    return (answer->lane & PEER_HEADER_VERSION_4) == PEER_HEADER_VERSION_4 ? 4 : 3;
+}
+
+static unsigned int required_version(const struct peers *p)
+{
+    return MAX(p->required_version, (unsigned int)CLUSTER_VERSION_MIN);
+}
+
+bool peers_is_outdated(const struct peers *p, const struct peer *peer)
+{
+    return peer->version != 0 && peer->version < required_version(p);
+}
+
 /* 1: the member's greeting is complete. It says nothing more on this connection. */
 static int read_answer(struct lane *l)
 {
@@ -296,18 +316,8 @@ static int read_answer(struct lane *l)
     if (r > 0)
         r = take_introduction(l, &h, said);
     if (r > 0 && l->kind == PEER_LANE_MAIN) {
-        l->peer->knows_logs = (h.lane & PEER_HEADER_KNOWS_LOGS) != 0;
-        l->peer->abilities = h.lane;
-        l->peer->knows_terms = (h.lane & PEER_HEADER_KNOWS_TERMS) != 0;
-        l->peer->knows_repair = (h.lane & PEER_HEADER_KNOWS_REPAIR) != 0;
-        l->peer->knows_handover = (h.lane & PEER_HEADER_KNOWS_HANDOVER) != 0;
-        l->peer->knows_reports = (h.lane & PEER_HEADER_KNOWS_REPORTS) != 0;
-        l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
-        l->peer->knows_revoked = (h.lane & PEER_HEADER_KNOWS_REVOKED) != 0;
-        l->peer->knows_times = (h.lane & PEER_HEADER_KNOWS_TIMES) != 0;
-        l->peer->knows_renewals = (h.lane & PEER_HEADER_KNOWS_RENEWALS) != 0;
-        l->peer->takes_offers = (h.lane & PEER_HEADER_TAKES_OFFERS) != 0;
-        l->peer->has_answered = true;
+        l->peer->version = version_of(&h);
+        l->peer->knows_revoked = (h.lane & PEER_HEADER_IS_MANAGED) != 0;
         if (l->peer->process != h.generation)
             tell_gone(l);
         l->peer->process = h.generation;
@@ -323,7 +333,7 @@ static int read_answer(struct lane *l)
     }
     if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
         return -ESTALE;
-    if (r > 0 && (l->peers->required_abilities & ~h.lane) != 0)
+    if (r > 0 && version_of(&h) < required_version(l->peers))
         return -ENOTSUP;
     return r;
 }
@@ -366,8 +376,7 @@ static void set_up(struct lane *l)
     l->up_since_ms = loop_now_ms(l->peers->loop);
     if (l->kind != PEER_LANE_MAIN)
         return;
-    if (peer->knows_states)
-        open_entries(l);
+    open_entries(l);
     if (l->is_adopted && !peer->adoption_logged)
         log_warn("member %016" PRIx64 " cannot be dialed at %s, so it takes part over connections "
                  "that it makes itself. Does a firewall block that port?",
@@ -555,20 +564,17 @@ void peers_lane_adopt(struct peers *p, const struct peer_header *offer,
 
 static const char *needs_upgrade(const struct lane *l)
 {
-    if (l->peers->required_abilities & ~l->peer->abilities & PEER_HEADER_KNOWS_V2)
-        return "its release does not support the v2 API (/v2/keys), which this cluster uses: "
-               "upgrade that member";
-    if (l->peers->required_abilities & ~l->peer->abilities & PEER_HEADER_KNOWS_RECOVERY)
-        return "its release does not support the restore or rescue with which this cluster began: "
-               "upgrade that member";
-    return "its release does not support the ID of a lease in this cluster: upgrade that member";
+    if (l->peer->version < CLUSTER_VERSION_MIN)
+        return "it runs a release before 0.4.0. Upgrade the cluster to 0.4.0 first, or stop all "
+               "members and upgrade them together (docs/upgrading.md)";
+    return "its release does not support this cluster's version: upgrade that member";
 }
 
-void peers_require(struct peers *p, uint32_t ability)
+void peers_require_version(struct peers *p, unsigned int version)
 {
-    p->required_abilities |= ability;
+    p->required_version = MAX(p->required_version, version);
     for (size_t i = 0; i < p->count; i++)
-        for (size_t k = 0; k < PEER_LANE_COUNT && (ability & ~p->list[i]->abilities) != 0; k++)
+        for (size_t k = 0; k < PEER_LANE_COUNT && peers_is_outdated(p, p->list[i]); k++)
             if (p->list[i]->lanes[k].state == LANE_UP)
                 lane_end(&p->list[i]->lanes[k], needs_upgrade(&p->list[i]->lanes[k]));
 }
@@ -669,11 +675,6 @@ void peers_lane_fini(struct lane *l)
 
 /* ---- the queue ---- */
 
-static struct lane *lane_for(struct peer *peer, enum peer_lane kind)
-{
-    return &peer->lanes[kind == PEER_LANE_ENTRIES && !peer->knows_states ? PEER_LANE_MAIN : kind];
-}
-
 static bool takes_frames(const struct lane *l)
 {
     return l->kind == PEER_LANE_ENTRIES ? l->state != LANE_CLOSED : l->state == LANE_UP;
@@ -687,7 +688,7 @@ struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum 
     assert(p->current == NULL);
     if (peer == NULL)
         return NULL;
-    l = lane_for(peer, kind);
+    l = &peer->lanes[kind];
     if (!takes_frames(l) || l->out.len - l->out_at >= PEERS_QUEUE_BYTES_MAX) {
         peer->stats.frames_dropped++;
         if (takes_frames(l) && !l->overflowed) {
@@ -705,7 +706,7 @@ struct buf *peers_begin(struct peers *p, uint64_t id, enum peer_lane kind, enum 
 size_t peers_backlog(const struct peers *p, uint64_t id, enum peer_lane kind)
 {
     struct peer *peer = peers_find(p, id);
-    const struct lane *l = peer != NULL ? lane_for(peer, kind) : NULL;
+    const struct lane *l = peer != NULL ? &peer->lanes[kind] : NULL;
 
     return l != NULL ? l->out.len - l->out_at : 0;
 }

@@ -127,9 +127,8 @@ static void check_lane(struct lane *l, const struct lane *main_lane)
 
     if (l->offer != NULL && now >= l->offer->deadline_ms)
         peers_offer_cancel(l);
-    if (main_lane->state != LANE_UP || main_lane->is_adopted || !l->peer->takes_offers ||
-        l->peer->answered_as == 0 || peers_are_securing(p) ||
-        !peers_caller_is_missing(p, l->peer->answered_as, l->kind)) {
+    if (main_lane->state != LANE_UP || main_lane->is_adopted || l->peer->answered_as == 0 ||
+        peers_are_securing(p) || !peers_caller_is_missing(p, l->peer->answered_as, l->kind)) {
         l->offer_due_ms = 0;
         return;
     }

@@ -76,7 +76,7 @@ static void tell_peers(struct condition *c)
     c->told = own_state(c);
     for (size_t i = 0; i < c->args.members->count; i++) {
         uint64_t id = c->args.members->list[i].id;
-        struct buf *b = peers_knows_repair(c->args.peers, id)
+        struct buf *b = peers_is_up(c->args.peers, id)
                             ? peers_begin(c->args.peers, id, PEER_LANE_MAIN, PEER_CONDITION)
                             : NULL;
 
@@ -140,7 +140,7 @@ enum condition_state condition_of(const struct condition *c, uint64_t id)
     if (id == c->args.self->member_id)
         return own_state(c);
     for (size_t i = 0; i < c->report_count; i++)
-        if (c->reports[i].id == id && peers_knows_repair(c->args.peers, id))
+        if (c->reports[i].id == id && peers_is_up(c->args.peers, id))
             return c->reports[i].state;
     return CONDITION_UNKNOWN;
 }

@@ -165,7 +165,7 @@ bool refetch_has_source(const struct refetch *f)
 static uint64_t choose_source(struct refetch *f)
 {
     uint64_t healthy[RAFT_MEMBERS_MAX];
-    size_t count = 0, outdated = 0;
+    size_t count = 0;
 
     for (size_t i = 0; i < f->args.members->count; i++) {
         const struct raftd_member *m = &f->args.members->list[i];
@@ -174,13 +174,11 @@ static uint64_t choose_source(struct refetch *f)
             continue;
         if (is_source(f, m))
             healthy[count++] = m->id;
-        outdated += peers_is_up(f->args.peers, m->id) && !peers_knows_repair(f->args.peers, m->id);
     }
     if (count != 0)
         return healthy[f->attempts % count];
-    condition_set_repair(f->args.condition, "the keyspace is corrupt; waiting for %s",
-                         outdated != 0 ? "a healthy member of a release that supports repair"
-                                       : "a member with a healthy keyspace");
+    condition_set_repair(f->args.condition,
+                         "the keyspace is corrupt; waiting for a member with a healthy keyspace");
     return 0;
 }
 

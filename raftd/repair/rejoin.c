@@ -219,17 +219,14 @@ void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
 
 static void ask(struct rejoin *j)
 {
-    size_t outdated = 0;
     const char *remark = "";
 
     assert_is_out(j);
     for (size_t i = 0; i < j->other_count; i++) {
         struct buf *b;
 
-        if (!peers_knows_repair(j->args.peers, j->others[i])) {
-            outdated += peers_is_up(j->args.peers, j->others[i]);
+        if (!peers_is_up(j->args.peers, j->others[i]))
             continue;
-        }
         forks_tell(j->args.forks, j->others[i], PEER_LANE_MAIN);
         b = peers_begin(j->args.peers, j->others[i], PEER_LANE_MAIN, PEER_REJOIN);
         if (b == NULL)
@@ -242,8 +239,6 @@ static void ask(struct rejoin *j)
         remark = host_or_pod(
             ", but there is only one: restart that other member, not this one, with --force-new-cluster",
             ", but there is only one: run " POD_RESCUE " for that other member, not for this one");
-    else if (outdated != 0)
-        remark = ", led by a release that supports repair";
     condition_set_repair(j->args.condition,
                          "the WAL is corrupt; waiting for a quorum of the other voters%s", remark);
 }

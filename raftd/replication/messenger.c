@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include "lib/proto/cluster_version.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
@@ -16,7 +17,6 @@
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
 #include "raftd/replication/leader_guard.h"
-#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 
 enum { REJECTION_MS = 10000 };
@@ -42,13 +42,28 @@ void messenger_free(struct messenger *ms)
     free(ms);
 }
 
+/* An entry can be in the log before its version is committed. A member that would skip it is refused. */
+static bool is_applicable(const struct messenger *ms, const struct raft_msg *m)
+{
+    for (uint32_t i = 0; m->type == RAFT_MSG_APPEND && i < m->entry_count; i++) {
+        unsigned int needed = cluster_version_needed(raft_entry_bytes(m->entries[i]));
+
+        if (UNLIKELY(needed > CLUSTER_VERSION_MIN) && peers_is_up(ms->args.peers, m->to) &&
+            peers_version(ms->args.peers, m->to) < needed) {
+            peers_require_version(ms->args.peers, needed);
+            return false;
+        }
+    }
+    return true;
+}
+
 void messenger_send(struct messenger *ms, const struct raft_msg *m)
 {
     enum peer_lane lane = peer_raft_msg_is_control(m) ? PEER_LANE_MAIN : PEER_LANE_ENTRIES;
     struct buf *b = NULL;
     size_t start;
 
-    if (!peer_logs_refuses(ms->args.logs, m->to) && abilities_may_send(ms->args.peers, m)) {
+    if (!peer_logs_refuses(ms->args.logs, m->to) && is_applicable(ms, m)) {
         peer_logs_tell(ms->args.logs, m->to, lane);
         b = peers_begin(ms->args.peers, m->to, lane, PEER_RAFT);
     }

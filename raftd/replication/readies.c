@@ -11,6 +11,9 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/datadir/format.h"
+#include "lib/log/log.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/daemon/daemon.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -24,7 +27,6 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/messenger.h"
-#include "raftd/members/abilities.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 #include "raftd/wal/wal_thread.h"
@@ -45,6 +47,7 @@ struct readies {
     uint64_t wal_submitted, wal_durable;
     struct wal_entry *wal_batch; /* scratch */
     size_t wal_batch_cap;
+    atomic_uint format; /* that the directory has, or gets before the next write */
 };
 
 struct readies *readies_new(const struct readies_args *args)
@@ -52,6 +55,7 @@ struct readies *readies_new(const struct readies_args *args)
     struct readies *q = xcalloc(1, sizeof(*q));
 
     q->args = *args;
+    q->format = DATADIR_FORMAT_INITIAL;
     return q;
 }
 
@@ -185,8 +189,8 @@ static void submit(struct readies *q, struct slot *slot)
     for (size_t i = 0; i < rd->entry_count; i++) {
         const struct raft_entry *e = rd->entries[i];
 
-        /* After a downgrade, an earlier release would skip this entry of its own log. */
-        abilities_raise_format(q->args.self, abilities_needed(raft_entry_bytes(e)));
+        /* A release that does not know the entry would skip it in its own log. */
+        readies_raise_format(q, cluster_version_needed(raft_entry_bytes(e)));
         q->wal_batch[i] = (struct wal_entry){
             .index = e->index, .term = e->term, .type = e->type, .data = raft_entry_bytes(e)};
     }
@@ -217,6 +221,35 @@ void readies_submit(struct readies *q)
 void readies_call_first(struct readies *q, void (*run)(void *user), void *user)
 {
     q->wal_submitted = wal_thread_call_first(q->wal_thread, run, user);
+}
+
+static_assert(DATADIR_FORMAT_INITIAL == CLUSTER_VERSION_MIN &&
+                  DATADIR_FORMAT == CLUSTER_VERSION_MAX,
+              "a directory's format is its cluster version");
+
+/* Runs on the log's thread. */
+static void write_format(void *user)
+{
+    struct readies *q = user;
+    const char *dir = q->args.self->conf->data_dir;
+    unsigned int format = q->format;
+    int r;
+
+    if (datadir_format_read(dir) >= format)
+        return;
+    r = datadir_format_write(dir, format);
+    if (r < 0)
+        daemon_fatal(q->args.self->daemon, "cannot raise the format of %s: %s", dir, strerror(-r));
+    log_info("the cluster version rises to %u, so earlier releases can no longer open %s", format,
+             dir);
+}
+
+void readies_raise_format(struct readies *q, unsigned int version)
+{
+    if (LIKELY(version <= q->format) || q->wal_thread == NULL)
+        return;
+    q->format = version;
+    readies_call_first(q, write_format, q);
 }
 
 void readies_finish(struct readies *q)

@@ -45,6 +45,8 @@ const struct raft_ready *readies_take(struct readies *q);
 void readies_submit(struct readies *q);
 /* As wal_thread_call_first. */
 void readies_call_first(struct readies *q, void (*run)(void *user), void *user);
+/* Gives the data directory the format of this cluster version, before the next write to the log. */
+void readies_raise_format(struct readies *q, unsigned int version);
 /* Tells the core which readies are durable, and sends the messages that waited for them. */
 void readies_finish(struct readies *q);
 /* These two return false if they have to be repeated later. A marker lies above the newest one, and

@@ -98,8 +98,7 @@ static bool self_is_at_former_url(const struct changes *ch)
 /* Whether a member's last report is too old to tell that. */
 static bool is_unaware_of_own_update(const struct changes *ch, uint64_t id)
 {
-    return peers_knows_states(ch->args.peers, id) &&
-           ch->own_update_index <= consensus_status(ch->args.consensus)->commit_index &&
+    return ch->own_update_index <= consensus_status(ch->args.consensus)->commit_index &&
            states_of(ch->args.states, id).applied_index < ch->own_update_index;
 }
 
@@ -272,21 +271,18 @@ static int check_conf(struct changes *ch, struct bytes payload, struct proto_con
 }
 
 /* A leader that applied its own removal would never learn the fate of its clients' later writes, so
- * its successor removes it. If that transfer fails, it removes itself. A successor of an older
- * release might not tell it that the removal is committed. */
+ * its successor removes it. If that transfer fails, it removes itself. */
 static bool hand_over(struct changes *ch)
 {
     struct raft *raft = consensus_raft(ch->args.consensus);
     struct successor_candidate list[RAFT_MEMBERS_MAX];
-    size_t count = 0;
+    size_t count;
     uint64_t best;
 
     if (ch->handover_term == raft_get_term(raft))
         return false;
     ch->handover_term = raft_get_term(raft);
-    for (size_t i = 0, all = states_list_candidates(ch->args.states, raft, list); i < all; i++)
-        if (peers_knows_handover(ch->args.peers, list[i].id))
-            list[count++] = list[i];
+    count = states_list_candidates(ch->args.states, raft, list);
     best = successor_best(list, count, states_recent_index(ch->args.states));
     if (best == 0 || raft_transfer_leader(raft, best) != 0)
         return false;
@@ -321,7 +317,7 @@ bool changes_has_handed_over(const struct changes *ch)
            self_now_ms(ch->args.self) - ch->handover_ms < ch->args.self->request_timeout_ms;
 }
 
-int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)
+int changes_append(struct changes *ch, struct bytes payload)
 {
     struct raft *raft = consensus_raft(ch->args.consensus);
     struct proto_conf_change change;
@@ -337,7 +333,7 @@ int changes_append(struct changes *ch, struct bytes payload, bool is_repeated)
     if (change.op == PROTO_CONF_REMOVE && change.member.id == ch->args.self->member_id) {
         if (ch->args.self->conf->strict_reconfig_check && !has_quorum_without_self(ch))
             return -EAGAIN;
-        if (is_repeated && hand_over(ch))
+        if (hand_over(ch))
             return -EAGAIN;
     }
     if (!role_withdraw_grant(ch->args.role))

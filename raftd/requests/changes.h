@@ -36,8 +36,8 @@ struct changes_args {
 struct changes *changes_new(const struct changes_args *args);
 void changes_free(struct changes *ch);
 /* Appends a client's change. Returns 0, -EAGAIN if the change has to wait, or a refusal's
- * outcome. `is_repeated`: its origin proposes it again if this term ends without it. */
-int changes_append(struct changes *ch, struct bytes payload, bool is_repeated);
+ * outcome. */
+int changes_append(struct changes *ch, struct bytes payload);
 /* On the leader: whether the member's removal is in the log. It may not hear of later entries. */
 bool changes_member_is_leaving(const struct changes *ch, uint64_t id);
 /* This member has handed over for its own removal, and that request may still be waiting. */

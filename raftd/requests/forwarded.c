@@ -25,7 +25,7 @@ enum { WAITING_BYTES_MAX = 64 << 20 };
 struct proposal {
     struct list node;
     uint64_t from, key_tag, deadline_ms;
-    raft_term term; /* that it is bound to, or 0 */
+    raft_term term; /* that it is bound to */
     struct bytes payload;
     bool is_conf, has_client;
     uint8_t copy[]; /* of the payload, while it waits */
@@ -73,12 +73,10 @@ static void refuse(struct forwarded *fw, const struct proposal *p, int outcome)
 
     if (!p->has_client || proto_payload_decode(p->payload, &payload) != 0)
         return;
-    b = peers_begin(fw->args.peers, p->from, PEER_LANE_MAIN,
-                    p->term != 0 ? PEER_PROPOSE_FAILED_IN_TERM : PEER_PROPOSE_FAILED);
+    b = peers_begin(fw->args.peers, p->from, PEER_LANE_MAIN, PEER_PROPOSE_FAILED_IN_TERM);
     if (b == NULL)
         return; /* The proposal times out at its sender. */
-    if (p->term != 0)
-        wire_put_u64(b, p->term);
+    wire_put_u64(b, p->term);
     peer_propose_failed_encode(
         b, &(struct peer_propose_failed){.generation = payload.origin_generation,
                                          .request_id = payload.request_id,
@@ -93,12 +91,12 @@ static int append(struct forwarded *fw, const struct proposal *p, bool is_new)
         return OUT_PERMISSION_DENIED;
     if (!consensus_is_leader(fw->args.consensus))
         return OUT_NO_LEADER; /* A proposal is never passed on to a third member. */
-    if (p->term != 0 && p->term != raft_get_term(consensus_raft(fw->args.consensus)))
+    if (p->term != raft_get_term(consensus_raft(fw->args.consensus)))
         return OUT_LEADER_CHANGED;
     if ((is_new || !p->is_conf) && changes_member_is_leaving(fw->args.changes, p->from))
         return OUT_LEADER_CHANGED;
     if (p->is_conf)
-        return changes_append(fw->args.changes, p->payload, p->term != 0);
+        return changes_append(fw->args.changes, p->payload);
     if (p->has_client && proposer_admit(fw->args.proposer, p->from, p->payload) != 0)
         return -EAGAIN;
     return proposer_append(fw->args.proposer, p->payload);
@@ -134,7 +132,7 @@ int forwarded_on_frame(struct forwarded *fw, uint64_t from, const struct peer_fr
     int out;
 
     p.key_tag = f->type == PEER_PROPOSE_FOR_KEY ? wire_get_u64(&reader) : 0;
-    p.term = f->type != PEER_PROPOSE ? wire_get_u64(&reader) : 0;
+    p.term = wire_get_u64(&reader);
     p.payload = wire_rest(&reader);
     if (reader.bad || proto_payload_decode(p.payload, &decoded) != 0 ||
         decoded.origin_member != from || proposer_is_too_large(fw->args.proposer, decoded.body))

@@ -151,7 +151,7 @@ static void mark_sent(struct proposals *p, struct record *rec, struct bytes payl
     else if (rec->payload.len == 0)
         rec->payload = bytes_of(xmemdup(payload.data, payload.len), payload.len);
     p->kept_bytes += rec->payload.len;
-    rec->is_bound = forwarded && proposer_binds_to_term(p->args.proposer, rec->is_conf);
+    rec->is_bound = forwarded;
     rec->state = RECORD_SENT;
     if (rec->taken_ns == 0)
         rec->taken_ns = loop_now_ns(p->args.self->loop);
@@ -168,6 +168,7 @@ static bool is_internal(enum proto_kind kind)
 {
     switch (kind) {
     case PROTO_KIND_MEMBER_ATTR:
+    case PROTO_KIND_ETCD_VERSION:
     case PROTO_KIND_CLUSTER_VERSION:
     case PROTO_KIND_LEASE_KEEPER:
     case PROTO_KIND_LEASE_CLOCK:
@@ -331,7 +332,7 @@ bool proposals_flush_is_due(const struct proposals *p)
 int proposals_on_refused(struct proposals *p, const struct peer_frame *f)
 {
     struct wire_reader reader = wire_reader(f->body);
-    raft_term term = f->type == PEER_PROPOSE_FAILED_IN_TERM ? wire_get_u64(&reader) : 0;
+    raft_term term = wire_get_u64(&reader);
     struct peer_propose_failed m;
     struct record *rec;
     int out;
@@ -340,7 +341,7 @@ int proposals_on_refused(struct proposals *p, const struct peer_frame *f)
         return -EBADMSG;
     rec = records_find(p->records, m.generation, m.request_id);
     /* The late refusal of an earlier attempt says nothing about the attempt that is under way. */
-    if (rec == NULL || rec->state != RECORD_SENT || term != (rec->is_bound ? rec->term : 0))
+    if (rec == NULL || rec->state != RECORD_SENT || !rec->is_bound || term != rec->term)
         return 0;
     out = m.outcome;
     if (out == OUT_NO_LEADER || out == OUT_NOT_LEADER)

@@ -12,6 +12,7 @@
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
@@ -24,7 +25,6 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/peer/peers.h"
-#include "raftd/members/abilities.h"
 #include "raftd/requests/changes.h"
 #include "raftd/requests/write_limit.h"
 #include "raftd/self.h"
@@ -160,14 +160,28 @@ bool proposer_begin_retry(struct proposer *p)
 
 /* ---- appending ---- */
 
+static bool is_admitted(const struct proposer *p, struct bytes payload)
+{
+    return cluster_version_admits(
+        MAX(p->args.self->cluster_version, (unsigned int)CLUSTER_VERSION_MIN), payload);
+}
+
 /* The error of the v3 API cannot name the cause. */
 static int not_capable(struct proposer *p, struct bytes payload)
 {
-    if (abilities_needed(payload) == PEER_HEADER_KNOWS_RESERVED_LEASES &&
-        log_pace_allows(&p->refusals, self_now_ms(p->args.self), NULL))
-        log_warn("refused to grant a lease whose ID releases up to 0.3.0 reserve for the v2 API: "
-                 "upgrade all members first");
+    if (log_pace_allows(&p->refusals, self_now_ms(p->args.self), NULL))
+        log_warn("refused a request that needs cluster version %u: upgrade the members that "
+                 "`conclave status` names",
+                 cluster_version_needed(payload));
     return OUT_NOT_CAPABLE;
+}
+
+static bool is_of_v2(struct bytes payload)
+{
+    unsigned int kind = proto_payload_kind(payload);
+
+    return kind == PROTO_KIND_V2_BEGIN || kind == PROTO_KIND_V2_WRITE ||
+           kind == PROTO_KIND_V2_AUTH || kind == PROTO_KIND_V2_EXPIRE;
 }
 
 static int begin_v2(struct proposer *p, struct bytes payload)
@@ -175,11 +189,8 @@ static int begin_v2(struct proposer *p, struct bytes payload)
     raft_term term = raft_get_term(consensus_raft(p->args.consensus));
     int out;
 
-    if (p->v2_begun || p->v2_proposed_term == term ||
-        abilities_needed(payload) != PEER_HEADER_KNOWS_V2)
+    if (p->v2_begun || p->v2_proposed_term == term || !is_of_v2(payload))
         return 0;
-    if (!peers_all_have(p->args.peers, PEER_HEADER_KNOWS_V2))
-        return OUT_NOT_CAPABLE;
     p->v2_proposed_term = term; /* This is set first, because V2_BEGIN passes here too. */
     out = proposer_propose_own(p, PROTO_KIND_V2_BEGIN, BYTES_EMPTY);
     if (out != 0)
@@ -190,7 +201,6 @@ static int begin_v2(struct proposer *p, struct bytes payload)
 void proposer_on_v2_begun(struct proposer *p)
 {
     p->v2_begun = true;
-    peers_require(p->args.peers, PEER_HEADER_KNOWS_V2);
 }
 
 int proposer_append(struct proposer *p, struct bytes payload)
@@ -198,8 +208,7 @@ int proposer_append(struct proposer *p, struct bytes payload)
     struct raft_proposed place;
     int out;
 
-    if (abilities_needed(payload) == PEER_HEADER_KNOWS_RESERVED_LEASES &&
-        !peers_all_have(p->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES))
+    if (UNLIKELY(!is_admitted(p, payload)))
         return not_capable(p, payload);
     out = begin_v2(p, payload);
     if (out == 0)
@@ -216,33 +225,20 @@ uint64_t proposer_appended_bytes(const struct proposer *p)
 
 /* ---- forwarding ---- */
 
-/* On a leader of an older release, a membership change may wait for longer than a term. */
-bool proposer_binds_to_term(const struct proposer *p, bool is_conf)
+static bool forward(struct proposer *p, uint64_t leader, uint64_t key_tag, struct bytes payload)
 {
-    raft_id leader = raft_leader(consensus_raft(p->args.consensus));
-
-    return is_conf ? peers_knows_handover(p->args.peers, leader)
-                   : peers_knows_terms(p->args.peers, leader);
-}
-
-static bool forward(struct proposer *p, uint64_t leader, uint64_t key_tag, struct bytes payload,
-                    bool bind)
-{
-    bool names_key = key_tag != 0 && bind && peers_knows_revoked(p->args.peers, leader);
+    bool names_key = key_tag != 0 && peers_knows_revoked(p->args.peers, leader);
     struct buf *b;
 
     if (peers_backlog(p->args.peers, leader, PEER_LANE_ENTRIES) >= BACKLOG_BYTES_MAX)
         return false;
     b = peers_begin(p->args.peers, leader, PEER_LANE_ENTRIES,
-                    names_key ? PEER_PROPOSE_FOR_KEY
-                    : bind    ? PEER_PROPOSE_IN_TERM
-                              : PEER_PROPOSE);
+                    names_key ? PEER_PROPOSE_FOR_KEY : PEER_PROPOSE_IN_TERM);
     if (b == NULL)
         return false;
     if (names_key)
         wire_put_u64(b, key_tag);
-    if (bind)
-        wire_put_u64(b, raft_get_term(consensus_raft(p->args.consensus)));
+    wire_put_u64(b, raft_get_term(consensus_raft(p->args.consensus)));
     buf_append_bytes(b, payload);
     peers_end(p->args.peers);
     return true;
@@ -261,15 +257,14 @@ int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payloa
     leader = raft_leader(raft);
     if (leader == 0)
         return -EAGAIN;
-    /* A leader of an earlier release would append or drop it. */
-    if (leader != p->args.self->member_id &&
-        peers_lacks(p->args.peers, leader, abilities_needed(payload)))
+    /* A leader that supports less would append the entry, and then skip it. */
+    if (leader != p->args.self->member_id && peers_is_up(p->args.peers, leader) &&
+        peers_version(p->args.peers, leader) < cluster_version_needed(payload))
         return not_capable(p, payload);
     if (leader != p->args.self->member_id)
-        return forward(p, leader, key_tag, payload, proposer_binds_to_term(p, is_conf)) ? 0
-                                                                                        : -EAGAIN;
+        return forward(p, leader, key_tag, payload) ? 0 : -EAGAIN;
     if (is_conf)
-        return changes_append(p->args.changes, payload, true);
+        return changes_append(p->args.changes, payload);
     out = proposer_append(p, payload);
     if (out == OUT_NO_LEADER || out == OUT_NOT_LEADER || out == OUT_LEADER_CHANGED)
         return -EAGAIN;

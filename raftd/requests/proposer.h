@@ -45,9 +45,7 @@ bool proposer_begin_retry(struct proposer *p);
  * OUT_NOT_CAPABLE, or another outcome of raft_propose. */
 int proposer_append(struct proposer *p, struct bytes payload);
 uint64_t proposer_appended_bytes(const struct proposer *p); /* since the start */
-/* Whether a payload that is forwarded now can enter the log in the current term only. */
-bool proposer_binds_to_term(const struct proposer *p, bool is_conf);
-/* Appends or forwards. Returns 0, -EAGAIN if the payload has to wait, or a refusal's outcome.
+/* Appends or forwards. A forwarded payload enters the log in the current term or never. Returns 0, -EAGAIN if the payload has to wait, or a refusal's outcome.
  * `key_tag` is that of the client's managed key, or 0. */
 int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payload, bool is_conf);
 

@@ -55,22 +55,11 @@ static void send_reply(struct questions *q, uint64_t to, uint64_t call_id, int o
     peers_end(q->args.peers);
 }
 
-static bool is_unknown_to(const struct questions *q, uint64_t leader, struct bytes body)
-{
-    return (proto_forward_is_of_tokens(body) && !peers_knows_states(q->args.peers, leader)) ||
-           (proto_forward_is_of_times(body) && !peers_knows_times(q->args.peers, leader)) ||
-           (proto_forward_is_of_renewals(body) && !peers_knows_renewals(q->args.peers, leader));
-}
-
 void questions_on_stored(struct questions *q, uint64_t call_id, struct bytes body)
 {
     uint64_t leader = raft_leader(consensus_raft(q->args.consensus));
     struct buf *b = NULL;
 
-    if (peers_is_up(q->args.peers, leader) && is_unknown_to(q, leader, body)) {
-        send_result(q, call_id, OUT_UNIMPLEMENTED, BYTES_EMPTY);
-        return;
-    }
     if (leader != 0 && leader != q->args.self->member_id)
         b = peers_begin(q->args.peers, leader, PEER_LANE_MAIN, PEER_FORWARD);
     if (b == NULL) {

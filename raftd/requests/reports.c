@@ -26,9 +26,8 @@ static enum proto_report_reach send_to_peer(const struct reports *r, uint64_t id
 {
     struct buf *b;
 
-    if (!peers_knows_reports(r->peers, id))
-        return peers_is_up(r->peers, id) ? PROTO_REPORT_UNSUPPORTED : PROTO_REPORT_UNREACHABLE;
-    if (peers_backlog(r->peers, id, PEER_LANE_BULK) > BACKLOG_BYTES_MAX)
+    if (!peers_is_up(r->peers, id) ||
+        peers_backlog(r->peers, id, PEER_LANE_BULK) > BACKLOG_BYTES_MAX)
         return PROTO_REPORT_UNREACHABLE;
     b = peers_begin(r->peers, id, PEER_LANE_BULK, type);
     if (b == NULL)

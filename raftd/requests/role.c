@@ -87,10 +87,6 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->is_removed = membership_is_removed(ro->args.membership);
     ret->has_others = has_others(ro);
     ret->local_reads = ro->granted;
-    ret->all_upgraded = states_all_upgraded(ro->args.states);
-    ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);
-    ret->knows_of_earlier_release = states_knows_of_earlier_release(ro->args.states);
-    ret->reaches_0_3 = states_reaches_0_3(ro->args.states);
     ret->enables_auth = feed_enables_auth(ro->args.feed);
 }
 
@@ -132,10 +128,6 @@ bool role_push(struct role *ro, bool grant)
         told->member_state == states_own(ro->args.states)->state &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
         told->is_removed == membership_is_removed(ro->args.membership) &&
-        told->all_upgraded == states_all_upgraded(ro->args.states) &&
-        told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
-        told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
-        told->reaches_0_3 == states_reaches_0_3(ro->args.states) &&
         told->enables_auth == feed_enables_auth(ro->args.feed) &&
         told->has_incarnation == identity_has_incarnation(ro->args.identity) &&
         memcmp(told->marks, now.marks, sizeof(now.marks)) == 0 && grant == ro->granted)

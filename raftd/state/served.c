@@ -28,7 +28,7 @@ static uint64_t boot_time_ms(void)
     return (uint64_t)((real.tv_sec - up.tv_sec) * 1000 + (real.tv_nsec - up.tv_nsec) / 1000000);
 }
 
-/* An earlier release may have run since, and has then usually changed the log. */
+/* The file counts only for the log that it was written with. */
 static uint64_t decode(struct bytes file, uint64_t last_index)
 {
     struct wire_reader r = wire_reader(file);

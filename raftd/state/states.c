@@ -96,22 +96,11 @@ static size_t list_voters(const struct states *s, uint64_t *ret_ids, size_t *ret
     return count;
 }
 
-static bool has_met_earlier_release(const struct states *s)
-{
-    for (size_t i = 0; i < s->args.members->count; i++) {
-        const struct raftd_member *m = &s->args.members->list[i];
-
-        if (!m->removed && peers_lacks_states(s->args.peers, m->id))
-            return true;
-    }
-    return false;
-}
-
 /* ---- sending ---- */
 
 static void tell(struct states *s, uint64_t id)
 {
-    struct row *row = peers_knows_states(s->args.peers, id) ? row_of(s, id) : NULL;
+    struct row *row = row_of(s, id);
     bool hears = states_hears(s, id);
     bool needs_copy = row != NULL && row->has_report && member_is_under_repair(row->report.state);
     uint64_t ids[RAFT_MEMBERS_MAX];
@@ -129,7 +118,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, s->own.is_steady);
     wire_put_u8(b, (uint8_t)list_voters(s, ids, &quorum));
     wire_put_u8(b, hears);
-    wire_put_u8(b, has_met_earlier_release(s));
+    wire_put_u8(b, 0); /* unused */
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     known_tables_encode(s->args.tables, b);
     /* The first frames of a connection should fit one small segment. */
@@ -199,7 +188,7 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     m.hears_you = wire_get_u8(&r) != 0;
     if (r.bad)
         return -EBADMSG;
-    m.met_earlier_release = wire_get_u8(&r) != 0; /* These fields are optional. */
+    (void)wire_get_u8(&r); /* This one is unused, and the others are optional. */
     m.misses_you = wire_get_u8(&r) != 0;
     if (row == NULL)
         return 0;
@@ -243,53 +232,13 @@ struct member_report states_of(const struct states *s, uint64_t id)
         return s->own;
     if (!peers_is_up(s->args.peers, id))
         return unknown;
-    unknown.state = s->args.presume(s->args.user, id);
-    unknown.is_steady = !peers_knows_states(s->args.peers, id);
     unknown.heard_count = RAFT_MEMBERS_MAX;
     /* The reports of a member without its log are not heard, and an earlier one is outdated. */
-    if (!peers_knows_states(s->args.peers, id) || unknown.state == MEMBER_REPAIRING_WAL)
+    if (s->args.refuses_log(s->args.user, id)) {
+        unknown.state = MEMBER_REPAIRING_WAL;
         return unknown;
-    unknown.state = MEMBER_STARTING;
+    }
     return i < s->row_count && s->rows[i].has_report ? s->rows[i].report : unknown;
-}
-
-bool states_all_upgraded(const struct states *s)
-{
-    for (size_t i = 0; i < s->args.members->count; i++) {
-        const struct raftd_member *m = &s->args.members->list[i];
-
-        if (!m->removed && m->id != s->args.self->member_id &&
-            !peers_knows_states(s->args.peers, m->id))
-            return false;
-    }
-    return true;
-}
-
-bool states_knows_of_earlier_release(const struct states *s)
-{
-    if (states_all_upgraded(s))
-        return false;
-    for (size_t i = 0; i < s->row_count; i++)
-        if (peers_is_up(s->args.peers, s->rows[i].id) && s->rows[i].report.met_earlier_release)
-            return true;
-    return has_met_earlier_release(s);
-}
-
-bool states_reaches_0_3(const struct states *s)
-{
-    return !peers_all_have(s->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
-}
-
-bool states_reaches_earlier_release(const struct states *s)
-{
-    for (size_t i = 0; i < s->args.members->count; i++) {
-        const struct raftd_member *m = &s->args.members->list[i];
-
-        if (!m->removed && peers_is_up(s->args.peers, m->id) &&
-            !peers_knows_states(s->args.peers, m->id))
-            return true;
-    }
-    return false;
 }
 
 uint64_t states_recent_index(const struct states *s)
@@ -328,8 +277,7 @@ bool states_other_is_healthy(const struct states *s)
     size_t quorum, count = list_voters(s, ids, &quorum);
 
     for (size_t i = 0; i < count; i++)
-        if (peers_knows_states(s->args.peers, ids[i]) &&
-            member_rules(states_of(s, ids[i]).state)->is_healthy)
+        if (member_rules(states_of(s, ids[i]).state)->is_healthy)
             return true;
     return false;
 }

@@ -31,8 +31,6 @@ struct member_report {
     bool is_steady;      /* successor.h */
     uint8_t heard_count; /* of the other voters that it hears; set when it is sent */
     bool hears_you;      /* The sender has lately had a frame from the receiver. */
-    /* Some member ran 0.2.0 or earlier when the sender last reached it. */
-    bool met_earlier_release;
     bool misses_you; /* The receiver has not responded to the sender at its updated peer URLs. */
     uint64_t held_index;     /* replication/catch_up.h */
     uint64_t keyspace_bytes; /* A member under repair needs room for a copy. Others may get 0. */
@@ -44,8 +42,7 @@ struct states_args {
     struct peers *peers;
     const struct raftd_members *members;
     struct known_tables *tables;
-    /* What is known of a member whose release sends no reports. */
-    enum member_state (*presume)(void *user, uint64_t id);
+    bool (*refuses_log)(void *user, uint64_t id); /* peer_logs_refuses */
     void *user;
 };
 
@@ -58,13 +55,6 @@ const struct member_report *states_own(const struct states *s);
 /* Of any member, this one included. One that is down or has not reported yet is starting. */
 struct member_report states_of(const struct states *s, uint64_t id);
 
-/* Whether every other member ran a release that reports states when it was last reached. */
-bool states_all_upgraded(const struct states *s);
-bool states_reaches_earlier_release(const struct states *s);
-bool states_reaches_0_3(const struct states *s); /* Likewise for 0.3.0 or earlier. */
-/* Whether a member ran an earlier release when this one, or one that reports to it, last reached
- * it. A member that none of them has reached does not count. */
-bool states_knows_of_earlier_release(const struct states *s);
 /* Whether a frame of that member has arrived within standing_silence_ms, and it can be reached. */
 bool states_hears(const struct states *s, uint64_t id);
 /* Whether this member and the voters that it hears are a quorum. */

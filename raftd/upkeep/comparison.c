@@ -9,6 +9,7 @@
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/uncompared.h"
 #include "lib/log/log.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/recovery.h"
 #include "lib/util/fs/atomic_file.h"
@@ -16,7 +17,6 @@
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/advice.h"
-#include "raftd/file_saver.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
@@ -33,14 +33,12 @@ enum { BACKGROUND_PAUSE_MS = 5000, DOUBLINGS_MAX = 8 };
 struct comparison {
     struct comparison_args args;
     char *path; /* of DATA_UNCOMPARED */
-    struct file_saver *file;
     bool is_due, is_awaited;
     bool
         is_original; /* The keyspace at the start had served, and was neither confirmed nor a copy. */
     bool is_restored;               /* The awaited comparison is that of the chain hashes. */
     struct proto_recovery recovery; /* is proposed before that, unless its revision is 0 */
     uint64_t recovered_ms;          /* when that was applied */
-    uint64_t void_index;            /* Hashes up to this entry may be older than a divergence. */
     uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
     uint64_t reported_index; /* of the last comparison without a majority */
     uint64_t backed_index;   /* of the last one in which this member had a majority */
@@ -73,8 +71,6 @@ struct comparison *comparison_new(const struct comparison_args *args)
 
     c->args = *args;
     c->path = xasprintf("%s/" DATA_UNCOMPARED, args->member_dir);
-    c->file = file_saver_new(args->self->loop, args->member_dir, DATA_UNCOMPARED,
-                             !args->self->conf->unsafe_no_fsync);
     hashes_note_copy(args->hashes, copied != NULL);
     c->is_due = text != NULL || copied != NULL;
     c->is_restored = text != NULL && starts_with(text, UNCOMPARED_RESTORE);
@@ -92,7 +88,6 @@ void comparison_free(struct comparison *c)
 {
     if (c == NULL)
         return;
-    file_saver_free(c->file);
     free(c->path);
     free(c);
 }
@@ -245,11 +240,6 @@ int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint6
     c->attempts = 0;
     c->agreed_ms = c->reported_index = 0;
     return 0;
-}
-
-static bool reaches_earlier_release(const struct comparison *c)
-{
-    return !peers_all_have(c->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
 }
 
 static void postpone(struct comparison *c)
@@ -431,7 +421,7 @@ static bool recover(struct comparison *c)
 
     if (c->recovery.revision == 0 || index != 0)
         return feed_applied_index(c->args.feed) >= index;
-    peers_require(c->args.peers, PEER_HEADER_KNOWS_RECOVERY); /* The leader may lack it. */
+    peers_require_version(c->args.peers, CLUSTER_VERSION_MAX); /* The leader may lack it. */
     proto_recovery_encode(&body, &c->recovery);
     if ((c->paused_ms == 0 || now - c->paused_ms >= c->args.self->conf->election_ms) &&
         proposer_propose_own(c->args.proposer, PROTO_KIND_RECOVERY, buf_bytes(&body)) == 0)
@@ -470,14 +460,6 @@ void comparison_run(struct comparison *c, uint64_t start_index)
             compare_restored(c);
         return;
     }
-    if (!c->is_awaited && reaches_earlier_release(c)) {
-        if (!c->is_due)
-            file_saver_write(c->file, BYTES_EMPTY);
-        c->is_due = true;
-        c->void_index = MAX(own.index, feed_applied_index(c->args.feed));
-        propose_if_unsettled(c, own);
-        return;
-    }
     /* The member table is current only once the member has caught up. */
     if (!c->is_due || !stored_link_is_up(c->args.stored) || start_index == 0 ||
         feed_applied_index(c->args.feed) < start_index) {
@@ -485,7 +467,7 @@ void comparison_run(struct comparison *c, uint64_t start_index)
         return;
     }
     has_hash = own.hash != 0 && own.index > c->replaced_index &&
-               (c->is_awaited || own.index > MAX(c->void_index, start_index));
+               (c->is_awaited || own.index > start_index);
     t = count(c, own);
     if ((has_hash || t.same == 1) && conclude(c, t))
         return;

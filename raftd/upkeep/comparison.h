@@ -4,8 +4,8 @@
  *
  * - After a migration. Each member has converted its own database and replays another part of etcd's
  *   log, and etcd's members may have differed already. The member serves nothing meanwhile.
- * - After an earlier release has run, here or on a connected member (stored/kv/apply/kv_orphans.h). The member
- *   has served that keyspace before, so this runs in the background, once all members are upgraded.
+ * - When release 0.3.0 or earlier has left the keyspace (stored/kv/apply/kv_orphans.h). The member has served
+ *   that keyspace before, so this runs in the background.
  * - After the keyspace was received from another member. This runs in the background too.
  *
  * Members that were restored together also serve nothing at first, since each may have got another

@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -21,6 +22,7 @@
 #include "raftd/members/mismatch.h"
 #include "raftd/members/naming.h"
 #include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
 #include "raftd/requests/changes.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/reads.h"
@@ -30,7 +32,8 @@
 struct publisher {
     struct publisher_args args;
     uint64_t publish_at_ms; /* of the next attempt; 0: now; UINT64_MAX: published */
-    bool cluster_version_proposed;
+    bool etcd_version_proposed;
+    raft_term version_term; /* in which this member has proposed the cluster version */
     bool ready_told;
     uint64_t start_index;
     bool is_caught_up; /* with what the cluster had committed when this process started */
@@ -285,20 +288,45 @@ static void publish(struct publisher *p, const struct raftd_member *own)
         propose_attributes(p, name);
 }
 
-/* The leader first executes an entry of its own term, because an older entry may have the
- * version. */
-static void propose_cluster_version(struct publisher *p)
+/* Until then, an older entry may have a version or change the members. */
+static bool leads_with_applied_entry(const struct publisher *p)
 {
     struct raft *raft = consensus_raft(p->args.consensus);
     raft_term term;
 
-    if (p->cluster_version_proposed || feed_saw_cluster_version(p->args.feed) ||
-        !consensus_is_leader(p->args.consensus) ||
-        raft_log_term(raft, feed_applied_index(p->args.feed), &term) != 0 ||
-        term != raft_get_term(raft))
+    return consensus_is_leader(p->args.consensus) &&
+           raft_log_term(raft, feed_applied_index(p->args.feed), &term) == 0 &&
+           term == raft_get_term(raft);
+}
+
+static void propose_etcd_version(struct publisher *p)
+{
+    if (p->etcd_version_proposed || feed_saw_etcd_version(p->args.feed) ||
+        !leads_with_applied_entry(p))
         return;
-    p->cluster_version_proposed = proposer_propose_own(p->args.proposer, PROTO_KIND_CLUSTER_VERSION,
-                                                       BYTES_LIT(ETCD_CLUSTER_VERSION)) == 0;
+    p->etcd_version_proposed = proposer_propose_own(p->args.proposer, PROTO_KIND_ETCD_VERSION,
+                                                    BYTES_LIT(ETCD_CLUSTER_VERSION)) == 0;
+}
+
+/* A member that is down supports nothing, because it may return with an earlier release. */
+void publisher_raise_version(struct publisher *p)
+{
+    struct raft *raft = consensus_raft(p->args.consensus);
+    uint8_t version = CLUSTER_VERSION_MAX;
+
+    if (p->args.self->cluster_version >= version || !leads_with_applied_entry(p) ||
+        p->version_term == raft_get_term(raft) || raft_conf_change_allowed(raft) != 0)
+        return;
+    for (size_t i = 0; i < p->args.members->count; i++) {
+        const struct raftd_member *m = &p->args.members->list[i];
+
+        if (!m->removed && m->id != p->args.self->member_id &&
+            peers_version(p->args.peers, m->id) < version)
+            return;
+    }
+    if (proposer_propose_own(p->args.proposer, PROTO_KIND_CLUSTER_VERSION, bytes_of(&version, 1)) ==
+        0)
+        p->version_term = raft_get_term(raft);
 }
 
 void publisher_run(struct publisher *p)
@@ -309,8 +337,9 @@ void publisher_run(struct publisher *p)
 
     if (raft == NULL || raft_leader(raft) == 0 || self->stopping)
         return;
+    publisher_raise_version(p);
     /* An older member table may show a name as taken that is free, or this member's own. */
     if (own != NULL && p->is_caught_up && !corrects_peer_urls(p, own))
         publish(p, own);
-    propose_cluster_version(p);
+    propose_etcd_version(p);
 }

@@ -1,5 +1,5 @@
 /*
- * Publishes this member's name and client URLs, and on the leader the cluster version. It tells the
+ * Publishes this member's name and client URLs, and on the leader the cluster's versions. It tells the
  * supervisor when the member is ready, and keeps member/self current (lib/datadir/member_files.h).
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_PUBLISHER_H
@@ -12,6 +12,7 @@ struct changes;
 struct comparison;
 struct consensus;
 struct feed;
+struct peers;
 struct proposer;
 struct publisher;
 struct raftd_members;
@@ -23,6 +24,7 @@ struct publisher_args {
     struct consensus *consensus;
     const struct raftd_members *members;
     struct feed *feed;
+    const struct peers *peers;
     struct proposer *proposer;
     struct reads *reads;
     struct changes *changes;
@@ -39,6 +41,8 @@ void publisher_check_ready(struct publisher *p);
 uint64_t publisher_start_index(const struct publisher *p);
 /* To be called once per tick, and when the leader or the member table has changed. */
 void publisher_run(struct publisher *p);
+/* Proposes a higher cluster version if it can. publisher_run includes this. */
+void publisher_raise_version(struct publisher *p);
 /* Whether the only member has yet to change its own peer URLs. */
 bool publisher_change_waits(const struct publisher *p);
 

@@ -33,9 +33,11 @@ enum prepare_state {
     PREPARE_READY,
 };
 
-struct call {
-    void (*run)(void *user); /* NULL: none */
-    void *user;
+struct calls {
+    struct call {
+        void (*run)(void *user); /* NULL: none */
+        void *user;
+    } list[2];
 };
 
 struct wal_thread {
@@ -56,7 +58,7 @@ struct wal_thread {
     pthread_mutex_t lock; /* for all below */
     pthread_cond_t work;
     struct wal_queue incoming;
-    struct call incoming_call;
+    struct calls incoming_calls;
     uint64_t incoming_sequence;
     bool incoming_due; /* somebody waits for it */
     bool stop;
@@ -314,7 +316,7 @@ static void *log_main(void *arg)
     pthread_mutex_lock(&t->lock);
     for (;;) {
         struct wal_queue swap;
-        struct call call;
+        struct calls calls;
         uint64_t sequence;
 
         while (!t->incoming_due && !t->stop)
@@ -325,13 +327,13 @@ static void *log_main(void *arg)
         t->working = t->incoming;
         t->incoming = swap;
         sequence = t->incoming_sequence;
-        call = t->incoming_call;
-        t->incoming_call.run = NULL;
+        calls = t->incoming_calls;
+        t->incoming_calls = (struct calls){0};
         t->incoming_due = false;
         pthread_mutex_unlock(&t->lock);
 
-        if (call.run != NULL)
-            run_call(t, call);
+        for (size_t i = 0; i < ARRAY_LEN(calls.list) && calls.list[i].run != NULL; i++)
+            run_call(t, calls.list[i]);
         if (t->working.count != 0)
             run_group(t);
 
@@ -477,8 +479,12 @@ uint64_t wal_thread_submit(struct wal_thread *t, const struct wal_batch *batch, 
 
 uint64_t wal_thread_call_first(struct wal_thread *t, void (*run)(void *user), void *user)
 {
+    struct call *call = t->incoming_calls.list;
+
     pthread_mutex_lock(&t->lock);
-    t->incoming_call = (struct call){run, user};
+    call += call->run != NULL && call->run != run;
+    assert(call->run == NULL || call->run == run);
+    *call = (struct call){run, user};
     pthread_mutex_unlock(&t->lock);
     t->submitted++;
     hand_over(t, true);

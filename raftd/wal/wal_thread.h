@@ -48,7 +48,7 @@ void wal_thread_free(struct wal_thread *t);
 uint64_t wal_thread_submit(struct wal_thread *t, const struct wal_batch *batch, bool must_sync);
 
 /* Has the log's thread call `run` before it writes anything more, for a file that must never be older than
- * the log. It replaces a call that has not begun. Returns the sequence number to wait for. */
+ * the log. It replaces a call of `run` that has not begun, and one other function may wait. Returns the sequence number to wait for. */
 uint64_t wal_thread_call_first(struct wal_thread *t, void (*run)(void *user), void *user);
 
 /* As wal_trim, later. */

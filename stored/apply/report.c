@@ -1,4 +1,4 @@
-/* Remembers the last report to raftd, and sends APPLIED, MEMBERS, V2_BEGUN and FINGERPRINT. */
+/* Remembers the last report to raftd, and sends APPLIED and the state that raftd acts on. */
 #include "stored/apply/report.h"
 
 #include <assert.h>
@@ -12,7 +12,6 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/apply/kv_recovery.h"
 #include "stored/kv/apply/store_members.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/links/raftd_link.h"
@@ -28,10 +27,11 @@ enum { FINGERPRINT_ENTRIES = 1024, FINGERPRINT_IDLE_MS = 500 };
 struct stored_report {
     struct stored_report_args args;
     struct loop_timer *timer, *idle_timer;
-    uint64_t reported_index, reported_durable;     /* in the last APPLIED */
-    bool report_now;                               /* raftd waits for an entry that was executed */
-    uint64_t tables_generation;                    /* as of the last MEMBERS */
-    bool v2_told, reserved_lease_told, pause_told; /* Those messages went over this connection. */
+    uint64_t reported_index, reported_durable; /* in the last APPLIED */
+    bool report_now;                           /* raftd waits for an entry that was executed */
+    uint64_t tables_generation;                /* as of the last MEMBERS */
+    bool v2_told;                              /* over this connection */
+    unsigned int told_version;                 /* likewise; 0: none */
 };
 
 static struct kv *kv_of(const struct stored_report *report)
@@ -121,32 +121,29 @@ static void send_members(struct stored_report *report)
     report->tables_generation = kv_tables_generation(kv_of(report));
 }
 
-static void send_once(struct stored_report *report, uint16_t type, bool *told)
+static void send_features(struct stored_report *report)
 {
-    if (!stored_raftd_is_up(report->args.raftd) || *told)
-        return;
-    *told = true;
-    ipc_link_send(stored_raftd_link(report->args.raftd), type, 0, BYTES_EMPTY);
-}
+    struct ipc_link *link = stored_raftd_link(report->args.raftd);
 
-/* Tells of state that earlier releases cannot hold. */
-static void send_needs(struct stored_report *report)
-{
-    if (kv_v2(kv_of(report))->begun)
-        send_once(report, PROTO_V2_BEGUN, &report->v2_told);
-    if (kv_leases(kv_of(report))->aliased.count > 0)
-        send_once(report, PROTO_RESERVED_LEASE, &report->reserved_lease_told);
-    if (kv_pauses_grants(kv_of(report)))
-        send_once(report, PROTO_GRANTS_PAUSED, &report->pause_told);
+    if (!stored_raftd_is_up(report->args.raftd))
+        return;
+    if (report->told_version != kv_cluster_version(kv_of(report))) {
+        report->told_version = kv_cluster_version(kv_of(report));
+        ipc_link_send(link, PROTO_CLUSTER_VERSION, report->told_version, BYTES_EMPTY);
+    }
+    if (!report->v2_told && kv_v2(kv_of(report))->begun) {
+        report->v2_told = true;
+        ipc_link_send(link, PROTO_V2_BEGUN, 0, BYTES_EMPTY);
+    }
 }
 
 void stored_report_after_apply(struct stored_report *report)
 {
+    send_features(report);
     send_applied_soon(report);
     if (stored_raftd_is_up(report->args.raftd) &&
         kv_tables_generation(kv_of(report)) != report->tables_generation)
         send_members(report);
-    send_needs(report);
 }
 
 void stored_report_link_up(struct stored_report *report)
@@ -159,8 +156,9 @@ void stored_report_link_up(struct stored_report *report)
     log_debug("linked to raftd at index %" PRIu64 ", revision %" PRId64, state.applied_index,
               state.revision);
     send_members(report);
-    report->v2_told = report->reserved_lease_told = report->pause_told = false;
-    send_needs(report);
+    report->v2_told = false;
+    report->told_version = 0;
+    send_features(report);
     send_applied(report);
     loop_timer_start(report->idle_timer, FINGERPRINT_IDLE_MS, 0);
 }
@@ -168,6 +166,7 @@ void stored_report_link_up(struct stored_report *report)
 void stored_report_state_replaced(struct stored_report *report)
 {
     report->tables_generation = UINT64_MAX;
+    send_features(report);
 }
 
 void stored_report_hurry(struct stored_report *report)

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "stored/kv/apply/kv_recovery.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -69,7 +70,7 @@ const struct store_alarms *kv_alarms(const struct kv *kv)
 /* The table holds "3.7.0", or "3.7.0/3.6.0" while a downgrade to the second is under way. */
 static struct bytes version_part(const struct kv *kv, bool second)
 {
-    struct bytes all = buf_bytes(&kv->cluster_version);
+    struct bytes all = buf_bytes(&kv->etcd_version);
     const uint8_t *slash = all.len != 0 ? memchr(all.data, '/', all.len) : NULL;
     size_t at = slash != NULL ? (size_t)(slash - all.data) : all.len;
 
@@ -78,7 +79,12 @@ static struct bytes version_part(const struct kv *kv, bool second)
     return slash != NULL ? bytes_of(slash + 1, all.len - at - 1) : BYTES_EMPTY;
 }
 
-struct bytes kv_cluster_version(const struct kv *kv)
+unsigned int kv_cluster_version(const struct kv *kv)
+{
+    return kv->cluster_version != 0 ? kv->cluster_version : CLUSTER_VERSION_MIN;
+}
+
+struct bytes kv_etcd_version(const struct kv *kv)
 {
     return version_part(kv, false);
 }
@@ -116,7 +122,7 @@ void kv_free(struct kv *kv)
     lease_table_fini(&kv->leases);
     kv_orphans_fini(kv);
     free(kv->table_sets);
-    buf_fini(&kv->cluster_version);
+    buf_fini(&kv->etcd_version);
     buf_fini(&kv->auth_ops);
     auth_store_fini(&kv->auth);
     v2_loader_free(kv->v2_loader);

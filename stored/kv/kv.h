@@ -108,7 +108,8 @@ struct kv_stats {
 void kv_get_stats(const struct kv *kv, struct kv_stats *ret);
 const struct store_members *kv_members(const struct kv *kv);
 const struct store_alarms *kv_alarms(const struct kv *kv);
-struct bytes kv_cluster_version(const struct kv *kv);
+unsigned int kv_cluster_version(const struct kv *kv); /* lib/proto/cluster_version.h */
+struct bytes kv_etcd_version(const struct kv *kv);
 struct bytes kv_downgrade(const struct kv *kv); /* target version of the one under way, or empty */
 struct lease_table *kv_leases(struct kv *kv);   /* changed by kv_apply only */
 struct v2_store *kv_v2(struct kv *kv); /* of API 2; likewise. Listings begin here (v2_list.h) */

@@ -176,7 +176,8 @@ struct kv {
 
     struct store_members members;
     struct store_alarms alarms;
-    struct buf cluster_version;
+    struct buf etcd_version;
+    uint8_t cluster_version;       /* 0 until one is committed */
     uint64_t offsite_stated_index; /* kv_offsite.h */
     struct lease_table leases;
     uint64_t lease_granted_total, lease_revoked_total, lease_expired_total;
@@ -324,6 +325,7 @@ struct kv_batch_record {
     int64_t revision, compact_revision;
     bool has_members, has_alarms, has_version;
     struct bytes members, alarms, version; /* whole tables, when the turn changed them */
+    uint8_t cluster_version; /* likewise; left out if 0, so that release 0.4.0 reads the record */
     /* in part 0 of kv_tables.c: the head of the one, the other as a whole */
     bool has_leases, has_auth;
     struct bytes leases, auth;

@@ -7,6 +7,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "lib/proto/cluster_version.h"
 #include "lib/etcd/fields.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -23,7 +24,7 @@ enum {
     FLAG_AUTH = 64,
     FLAG_AUTH_OPS = 128
 };
-enum { MORE_V2 = 1, MORE_V2_OPS = 2, MORE_V2_AT = 4, MORE_FLAGS = 7 };
+enum { MORE_V2 = 1, MORE_V2_OPS = 2, MORE_V2_AT = 4, MORE_CLUSTER_VERSION = 8, MORE_FLAGS = 15 };
 
 size_t kv_record_size(const struct kv_record *r)
 {
@@ -175,7 +176,8 @@ void kv_put_header(struct buf *b, const struct kv_header *header, int64_t revisi
 void kv_batch_record_encode(struct buf *b, const struct kv_batch_record *r)
 {
     uint8_t more = (uint8_t)((r->has_v2 ? MORE_V2 : 0) | (r->has_v2_ops ? MORE_V2_OPS : 0) |
-                             (r->v2_at.part != 0 ? MORE_V2_AT : 0));
+                             (r->v2_at.part != 0 ? MORE_V2_AT : 0) |
+                             (r->cluster_version != 0 ? MORE_CLUSTER_VERSION : 0));
 
     wire_put_u8(b, more != 0 ? BATCH_RECORD_VERSION_V2 : BATCH_RECORD_VERSION);
     wire_put_u8(
@@ -213,6 +215,8 @@ void kv_batch_record_encode(struct buf *b, const struct kv_batch_record *r)
         wire_put_u64(b, r->v2_at.index);
         wire_put_u32(b, r->v2_at.part);
     }
+    if (r->cluster_version != 0)
+        wire_put_u8(b, r->cluster_version);
 }
 
 int kv_batch_record_decode(struct bytes data, struct kv_batch_record *ret)
@@ -266,6 +270,10 @@ int kv_batch_record_decode(struct bytes data, struct kv_batch_record *ret)
         ret->v2_at.part = wire_get_u32(&r);
         r.bad = r.bad || !ret->has_v2 || ret->v2_at.part == 0;
     }
+    if ((more & MORE_CLUSTER_VERSION) != 0) {
+        ret->cluster_version = wire_get_u8(&r);
+        r.bad = r.bad || ret->cluster_version == 0 || ret->cluster_version > CLUSTER_VERSION_MAX;
+    }
     return wire_reader_done(&r);
 }
 
@@ -284,9 +292,11 @@ int kv_load_tables(struct kv *kv, const struct kv_batch_record *r)
     if (result == 0 && r->has_alarms)
         result = store_alarms_decode(&kv->alarms, r->alarms);
     if (result == 0 && r->has_version) {
-        buf_clear(&kv->cluster_version);
-        buf_append_bytes(&kv->cluster_version, r->version);
+        buf_clear(&kv->etcd_version);
+        buf_append_bytes(&kv->etcd_version, r->version);
     }
+    if (r->cluster_version != 0)
+        kv->cluster_version = r->cluster_version;
     if (result == 0 && r->has_leases)
         result = lease_table_load_head(&kv->leases, r->leases);
     if (result == 0 && r->has_auth) {

@@ -184,7 +184,7 @@ void stored_status_encode(struct stored_status *status, struct buf *out)
                  .write_batch_ns_sum = engine.writes.sum_ns,
                  .cache_bytes = stats.cache_bytes + stats.unwritten_bytes,
                  .index_bytes = stats.index_bytes,
-                 .cluster_version = kv_cluster_version(kv_of(status)),
+                 .cluster_version = kv_etcd_version(kv_of(status)),
                  .downgrade = kv_downgrade(kv_of(status)),
                  .alarms = buf_bytes(&alarms),
              });

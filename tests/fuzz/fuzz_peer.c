@@ -75,11 +75,11 @@ static void read_body(const struct peer_frame *f, const struct peer_header *h)
     case PEER_RAFT:
         read_raft(f->body, h);
         break;
-    case PEER_PROPOSE:
+    case PEER_PROPOSE_IN_TERM:
         if (proto_payload_decode(f->body, &m.payload) == 0)
             fuzz_touch(m.payload.body);
         break;
-    case PEER_PROPOSE_FAILED:
+    case PEER_PROPOSE_FAILED_IN_TERM:
         peer_propose_failed_decode(f->body, &m.failed);
         break;
     case PEER_MEMBERS:
@@ -176,12 +176,12 @@ static void seed(struct fuzz_corpus *c)
     begin(&b, PEER_HELLO, &at);
     peer_hello_encode(&b, &(struct peer_hello){BYTES_LIT("http://n:1")});
     end(c, &b, at);
-    begin(&b, PEER_PROPOSE, &at);
+    begin(&b, PEER_PROPOSE_IN_TERM, &at);
     proto_payload_encode(&b, &(struct proto_payload){.kind = PROTO_KIND_PUT,
                                                      .identity = BYTES_LIT("id"),
                                                      .body = BYTES_LIT("body")});
     end(c, &b, at);
-    begin(&b, PEER_PROPOSE_FAILED, &at);
+    begin(&b, PEER_PROPOSE_FAILED_IN_TERM, &at);
     peer_propose_failed_encode(&b, &(struct peer_propose_failed){1, 2, 3});
     end(c, &b, at);
     begin(&b, PEER_MEMBERS, &at);

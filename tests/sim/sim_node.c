@@ -909,7 +909,7 @@ static void refuse_proposal(struct sim *s, struct sim_node *n, const struct prot
     if (p->origin_member == n->id)
         op_refuse(s, op_get(s, p->request_id), outcome_name(out));
     else
-        send_frame(s, n, p->origin_member, PEER_PROPOSE_FAILED, encode_failed, &f,
+        send_frame(s, n, p->origin_member, PEER_PROPOSE_FAILED_IN_TERM, encode_failed, &f,
                    (struct sim_route){.once = true, .control = true});
 }
 
@@ -926,7 +926,7 @@ static void propose(struct sim *s, struct sim_node *n, struct bytes data, bool m
     if (out == 0)
         return;
     if (out == OUT_NOT_LEADER && may_forward && at.leader <= SIM_NODES) {
-        send_frame(s, n, at.leader, PEER_PROPOSE, encode_bytes, &data,
+        send_frame(s, n, at.leader, PEER_PROPOSE_IN_TERM, encode_bytes, &data,
                    (struct sim_route){.once = true, .bulk_count = data.len >= BULK_BYTES});
         return;
     }
@@ -975,10 +975,10 @@ static void receive(struct sim *s, struct sim_node *n, const struct event *e)
         raft_step(n->raft, &m);
         raft_msg_fini(&m);
         return;
-    case PEER_PROPOSE:
+    case PEER_PROPOSE_IN_TERM:
         propose(s, n, f.body, false);
         return;
-    case PEER_PROPOSE_FAILED:
+    case PEER_PROPOSE_FAILED_IN_TERM:
         CHECK(s, peer_propose_failed_decode(f.body, &failed) == 0, "refusal");
         if (failed.generation == n->life)
             op_refuse(s, op_get(s, failed.request_id), outcome_name(failed.outcome));

@@ -140,6 +140,8 @@ static void execute(struct node *n, const struct proto_entry *e)
     } else if (p.kind == PROTO_KIND_MEMBER_ATTR) {
         cr_assert_eq(raftd_members_update(&n->state.members, p.body), 0);
         send_members(n);
+    } else if (p.kind == PROTO_KIND_CLUSTER_VERSION) {
+        ipc_link_send(n->stored, PROTO_CLUSTER_VERSION, p.body.data[0], BYTES_EMPTY);
     } else if (p.kind == PROTO_KIND_V2_BEGIN) {
         ipc_link_send(n->stored, PROTO_V2_BEGUN, 0, BYTES_EMPTY);
     } else if (p.kind == PROTO_KIND_CONTENTS) {

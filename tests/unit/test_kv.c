@@ -446,7 +446,7 @@ Test(kv, malformed_entries_count_but_change_nothing)
     cr_expect_eq(harness_apply(&h, PROTO_KIND_TXN, BYTES_LIT("\x12\x05x")), OUT_MALFORMED);
     cr_expect_eq(harness_apply(&h, PROTO_KIND_LEASE_GRANT, BYTES_EMPTY), OUT_MALFORMED);
     cr_expect_eq(harness_apply(&h, PROTO_KIND_CONF_CHANGE, BYTES_LIT("x")), OUT_MALFORMED);
-    cr_expect_eq(harness_apply(&h, PROTO_KIND_CLUSTER_VERSION, BYTES_EMPTY), OUT_MALFORMED);
+    cr_expect_eq(harness_apply(&h, PROTO_KIND_ETCD_VERSION, BYTES_EMPTY), OUT_MALFORMED);
 }
 
 static int alarm_entry(int action, uint64_t member, int type)
@@ -544,7 +544,7 @@ Test(kv, members)
     proto_member_encode(&attr, &(struct proto_member){
                                    .id = 3, .name = KEY("one"), .client_urls = KEY("http://a:3")});
     cr_expect_eq(harness_apply(&h, PROTO_KIND_MEMBER_ATTR, buf_bytes(&attr)), OUT_OK);
-    cr_expect_eq(harness_apply(&h, PROTO_KIND_CLUSTER_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
+    cr_expect_eq(harness_apply(&h, PROTO_KIND_ETCD_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
 
     for (int round = 0; round < 2; round++) { /* the second time after a restart */
         buf_clear(&list);
@@ -562,7 +562,7 @@ Test(kv, members)
         cr_expect_eq(m->members[1]->id, 5);
         cr_expect(m->members[1]->islearner);
         etcdserverpb__member_list_response__free_unpacked(m, NULL);
-        cr_expect(bytes_eq(kv_cluster_version(h.kv), BYTES_LIT("3.7.0")));
+        cr_expect(bytes_eq(kv_etcd_version(h.kv), BYTES_LIT("3.7.0")));
         cr_expect(store_members_find(kv_members(h.kv), 7)->removed);
         harness_close(&h);
         engine_mem_kill(h.engine);
@@ -576,9 +576,9 @@ Test(kv, downgrade)
 
     cr_expect_eq(harness_apply(&h, PROTO_KIND_DOWNGRADE, BYTES_LIT("3.6.0")),
                  OUT_CLUSTER_VERSION_UNAVAILABLE);
-    cr_expect_eq(harness_apply(&h, PROTO_KIND_CLUSTER_VERSION, BYTES_LIT("3.7.0/3.6.0")),
+    cr_expect_eq(harness_apply(&h, PROTO_KIND_ETCD_VERSION, BYTES_LIT("3.7.0/3.6.0")),
                  OUT_MALFORMED);
-    cr_expect_eq(harness_apply(&h, PROTO_KIND_CLUSTER_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
+    cr_expect_eq(harness_apply(&h, PROTO_KIND_ETCD_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
     cr_expect_eq(kv_downgrade(h.kv).len, 0);
     cr_expect_eq(harness_apply(&h, PROTO_KIND_DOWNGRADE, BYTES_EMPTY), OUT_NO_INFLIGHT_DOWNGRADE);
     cr_expect_eq(harness_apply(&h, PROTO_KIND_DOWNGRADE, BYTES_LIT("3.5.0")),
@@ -595,10 +595,10 @@ Test(kv, downgrade)
     harness_close(&h);
     engine_mem_kill(h.engine);
     cr_assert_eq(harness_open(&h), 0);
-    cr_expect(bytes_eq(kv_cluster_version(h.kv), BYTES_LIT("3.7.0")));
+    cr_expect(bytes_eq(kv_etcd_version(h.kv), BYTES_LIT("3.7.0")));
     cr_expect(bytes_eq(kv_downgrade(h.kv), BYTES_LIT("3.6.0")));
     cr_expect_eq(harness_apply(&h, PROTO_KIND_DOWNGRADE, BYTES_EMPTY), OUT_OK);
-    cr_expect(bytes_eq(kv_cluster_version(h.kv), BYTES_LIT("3.7.0")));
+    cr_expect(bytes_eq(kv_etcd_version(h.kv), BYTES_LIT("3.7.0")));
     cr_expect_eq(kv_downgrade(h.kv).len, 0);
 }
 

@@ -105,11 +105,11 @@ Test(kv_auth, without_an_identity_nothing_is_executed)
 
 Test(kv_auth, a_kind_nobody_thought_of_is_refused_to_root_too)
 {
-    static const enum proto_kind internal[] = {PROTO_KIND_MEMBER_ATTR,  PROTO_KIND_CLUSTER_VERSION,
-                                               PROTO_KIND_LEASE_KEEPER, PROTO_KIND_LEASE_CLOCK,
-                                               PROTO_KIND_LEASE_EXPIRE, PROTO_KIND_AUTH_KEY,
-                                               PROTO_KIND_CONTENTS,     (enum proto_kind)60,
-                                               (enum proto_kind)61,     (enum proto_kind)62};
+    static const enum proto_kind internal[] = {
+        PROTO_KIND_MEMBER_ATTR,  PROTO_KIND_ETCD_VERSION, PROTO_KIND_CLUSTER_VERSION,
+        PROTO_KIND_LEASE_KEEPER, PROTO_KIND_LEASE_CLOCK,  PROTO_KIND_LEASE_EXPIRE,
+        PROTO_KIND_AUTH_KEY,     PROTO_KIND_CONTENTS,     (enum proto_kind)60,
+        (enum proto_kind)61,     (enum proto_kind)62};
     CLEANUP(buf_fini) struct buf root = stamp_of(B("root"));
 
     h.identity = buf_bytes(&root);

@@ -253,7 +253,7 @@ Test(kv_export, cluster_version)
     must_be_whole(buf_bytes(&undecided), &f);
     CLEANUP(freep) char *none = text_value(&f, ETCD_CLUSTER, "clusterVersion");
     cr_assert_str_eq(none, "none");
-    cr_assert_eq(harness_apply(&h, PROTO_KIND_CLUSTER_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
+    cr_assert_eq(harness_apply(&h, PROTO_KIND_ETCD_VERSION, BYTES_LIT("3.7.0")), OUT_OK);
     CLEANUP(buf_fini) struct buf decided = export_with(&h, NULL);
     must_be_whole(buf_bytes(&decided), &f);
     CLEANUP(freep) char *version = text_value(&f, ETCD_CLUSTER, "clusterVersion");

@@ -72,7 +72,7 @@ Test(peer_msg, frames_in_a_row)
     struct bytes in;
 
     for (int i = 0; i < 3; i++) {
-        size_t start = peer_frame_begin(&b, PEER_PROPOSE);
+        size_t start = peer_frame_begin(&b, PEER_PROPOSE_IN_TERM);
 
         for (int k = 0; k < i; k++)
             buf_append_u8(&b, 'x');
@@ -85,7 +85,7 @@ Test(peer_msg, frames_in_a_row)
         for (cut.len = 0; cut.len < 5 + i; cut.len++)
             cr_expect_eq(peer_frame_read(&cut, BYTES_MAX, &f), 0);
         cr_assert_eq(peer_frame_read(&in, BYTES_MAX, &f), 1);
-        cr_expect_eq(f.type, PEER_PROPOSE);
+        cr_expect_eq(f.type, PEER_PROPOSE_IN_TERM);
         cr_expect_eq(f.body.len, i);
     }
     cr_expect_eq(in.len, 0);
@@ -94,7 +94,7 @@ Test(peer_msg, frames_in_a_row)
     cr_expect_eq(peer_frame_read(&in, BYTES_MAX, &f), -EBADMSG);
     b.data[0] = PEER_TYPE_MAX + 1;
     cr_expect_eq(peer_frame_read(&in, BYTES_MAX, &f), -EBADMSG);
-    b.data[0] = PEER_PROPOSE;
+    b.data[0] = PEER_PROPOSE_IN_TERM;
     b.data[1] = BYTES_MAX + 1;
     cr_expect_eq(peer_frame_read(&in, BYTES_MAX, &f), -EMSGSIZE);
     buf_fini(&b);

@@ -22,6 +22,9 @@ enum { FIRST_LANES = 2 }; /* main and bulk; the entries lane is dialled after a 
 static const struct peer_header from_b = {
     .cluster_id = CLUSTER, .from = B, .to = A, .generation = 5};
 
+static const struct peer_header answer_of_b = {
+    .lane = PEER_HEADER_VERSION_4, .cluster_id = CLUSTER, .from = B, .to = A, .generation = 5};
+
 static void stop_all(struct end *a, struct end *b)
 {
     end_stop(a);
@@ -117,7 +120,7 @@ Test(peers, who_is_muted_is_not_heard)
     end_meet(&a, &b);
     end_meet(&b, &a);
     end_converse(&a, &b);
-    cr_expect(peers_knows_logs(a.peers, B));
+    cr_expect(peers_is_up(a.peers, B));
     cr_expect_eq(peers_process(a.peers, B), 5);
     cr_expect_eq(peers_process(b.peers, A), 0, "it has not said any");
     for (int muted = 1; muted >= 0; muted--) {
@@ -335,51 +338,12 @@ Test(peers, a_member_is_up_when_it_has_answered)
     }
     cr_expect_eq(a.ups, 0);
     for (int i = 0; i < count; i++)
-        greet(fds[i], &from_b);
+        greet(fds[i], &answer_of_b);
     WAIT_FOR(loop, a.ups == 1);
     send_all(fds[0], BYTES_LIT("x")); /* nothing more is said there */
     send_all(fds[1], BYTES_LIT("x"));
     WAIT_FOR(loop, a.downs == 1);
     for (int i = 0; i < count; i++)
-        close(fds[i]);
-    close(listener);
-    stop_all(&a, NULL);
-}
-
-/* Accepts the connections of both lanes and answers them as a member with these flags. */
-static void accept_as(struct end *a, int listener, uint32_t flags, int fds[FIRST_LANES])
-{
-    struct peer_header h = from_b;
-
-    h.lane = flags;
-    for (int i = 0; i < FIRST_LANES; i++) {
-        WAIT_FOR(a->loop, (fds[i] = accept(listener, NULL, NULL)) >= 0);
-        greet(fds[i], &h);
-    }
-}
-
-/* It would pass over the entries of API 2, and hold something else than the others from there on. */
-Test(peers, a_release_without_api_2)
-{
-    struct loop *loop = loop_new();
-    struct end a, b = {.id = B, .scheme = "http"};
-    int listener = listen_at(&b.port), fds[FIRST_LANES];
-
-    end_start(&a, loop, A, "http", NULL);
-    end_meet(&a, &b);
-    cr_expect(peers_all_have(a.peers, PEER_HEADER_KNOWS_V2), "who is away says nothing");
-    accept_as(&a, listener, PEER_HEADER_KNOWS_LOGS, fds);
-    WAIT_FOR(loop, a.ups == 1);
-    cr_expect(peers_lacks(a.peers, B, PEER_HEADER_KNOWS_V2));
-    cr_expect_not(peers_all_have(a.peers, PEER_HEADER_KNOWS_V2));
-    peers_require(a.peers, PEER_HEADER_KNOWS_V2);
-    WAIT_FOR(loop, a.downs == 1);
-    for (int i = 0; i < FIRST_LANES; i++)
-        close(fds[i]);
-    accept_as(&a, listener, PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2, fds);
-    WAIT_FOR(loop, a.ups == 2);
-    cr_expect_not(peers_lacks(a.peers, B, PEER_HEADER_KNOWS_V2));
-    for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     close(listener);
     stop_all(&a, NULL);
@@ -402,20 +366,19 @@ static int accept_lane(struct end *a, int listener, struct peer_header *ret)
     return fd;
 }
 
-/* Responds on the main and bulk lanes. The entries lane, if the flags call for one, gets no response. */
-static void accept_lanes(struct end *a, int listener, uint32_t flags, int fds[PEER_LANE_COUNT])
+/* Responds on the main and bulk lanes. The entries lane gets no response. */
+static void accept_lanes(struct end *a, int listener, int fds[PEER_LANE_COUNT])
 {
-    struct peer_header h, response = from_b;
+    struct peer_header h;
 
-    response.lane = flags;
-    for (int i = 0; i < FIRST_LANES + ((flags & PEER_HEADER_KNOWS_STATES) != 0); i++) {
+    for (int i = 0; i < PEER_LANE_COUNT; i++) {
         int fd = accept_lane(a, listener, &h);
 
         fds[h.lane] = fd;
         if (h.lane == PEER_LANE_ENTRIES)
             cr_expect_eq(h.generation, a->peers->process);
         else
-            greet(fd, &response);
+            greet(fd, &answer_of_b);
     }
 }
 
@@ -428,12 +391,14 @@ Test(peers, a_bulk_connection_that_ends_alone)
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
-    accept_lanes(&a, listener, 0, fds);
+    accept_lanes(&a, listener, fds);
+    greet(fds[PEER_LANE_ENTRIES], &answer_of_b);
     WAIT_FOR(loop, a.ups == 1 && end_say(&a, B, PEER_LANE_BULK, 0, 0));
     close(fds[PEER_LANE_BULK]);
     WAIT_FOR(loop, a.bulk_downs == 1);
     cr_expect_eq(a.downs, 0);
     close(fds[PEER_LANE_MAIN]);
+    close(fds[PEER_LANE_ENTRIES]);
     close(listener);
     stop_all(&a, NULL);
 }
@@ -468,9 +433,9 @@ Test(peers, control_frames_overtake_entries)
     a.peers->timeout_ms = 60000;
     peers_set_process(a.peers, 99);
     end_meet(&a, &b);
-    accept_lanes(&a, listener, PEER_HEADER_KNOWS_STATES, fds);
+    accept_lanes(&a, listener, fds);
     cr_assert(end_say(&a, B, PEER_LANE_ENTRIES, ENTRY, 8), "it queues while it connects");
-    greet(fds[PEER_LANE_ENTRIES], &from_b);
+    greet(fds[PEER_LANE_ENTRIES], &answer_of_b);
     await_number(&a, fds[PEER_LANE_ENTRIES], ENTRY);
     while (end_say(&a, B, PEER_LANE_ENTRIES, 0, FRAME_BYTES))
         loop_run_once(loop, 0);
@@ -482,20 +447,59 @@ Test(peers, control_frames_overtake_entries)
     stop_all(&a, NULL);
 }
 
-Test(peers, an_earlier_release_gets_entries_on_the_main_lane)
+/* The flags are those that the releases 0.1.0-early, 0.3.0 and 0.4.0 send. */
+Test(peers, members_below_the_cluster_version_are_refused)
 {
-    enum { ENTRY = 0x1111 };
+    static const struct {
+        uint32_t flags;
+        unsigned int required;
+        const char *why;
+    } rows[] = {
+        {0, 0, "Upgrade the cluster to 0.4.0 first"},
+        {0xf7400000, 0, "Upgrade the cluster to 0.4.0 first"},
+        {0xf7568000, 5, "upgrade that member"},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct loop *loop = loop_new();
+        struct end a, b = {.id = B, .scheme = "http"};
+        int listener = listen_at(&b.port), fds[FIRST_LANES];
+        struct peer_header h, response = from_b;
+        const char *why;
+
+        end_start(&a, loop, A, "http", NULL);
+        peers_require_version(a.peers, rows[i].required);
+        end_meet(&a, &b);
+        response.lane = rows[i].flags;
+        for (int k = 0; k < FIRST_LANES; k++)
+            fds[k] = accept_lane(&a, listener, &h);
+        for (int k = 0; k < FIRST_LANES; k++)
+            greet(fds[k], &response);
+        WAIT_FOR(loop, peers_get_failure(a.peers, B, &why) == PEER_REJECTED);
+        cr_expect_not_null(strstr(why, rows[i].why), "%s", why);
+        cr_expect_eq(a.ups, 0);
+        close_all(fds, FIRST_LANES);
+        close(listener);
+        stop_all(&a, NULL);
+    }
+}
+
+Test(peers, a_higher_cluster_version_ends_the_connections_of_a_member_without_it)
+{
     struct loop *loop = loop_new();
     struct end a, b = {.id = B, .scheme = "http"};
     int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
-    accept_lanes(&a, listener, PEER_HEADER_KNOWS_REPORTS, fds);
-    WAIT_FOR(loop, end_say(&a, B, PEER_LANE_ENTRIES, ENTRY, 8));
-    await_number(&a, fds[PEER_LANE_MAIN], ENTRY);
-    cr_expect_eq(peers_find(a.peers, B)->lanes[PEER_LANE_ENTRIES].state, LANE_CLOSED);
-    close_all(fds, FIRST_LANES);
+    cr_expect_eq(peers_version(a.peers, B), 0);
+    accept_lanes(&a, listener, fds);
+    cr_expect_eq(peers_version(a.peers, B), 4);
+    peers_require_version(a.peers, 4);
+    cr_expect_eq(a.downs, 0);
+    peers_require_version(a.peers, 5);
+    cr_expect_eq(a.downs, 1);
+    close_all(fds, PEER_LANE_COUNT);
     close(listener);
     stop_all(&a, NULL);
 }
@@ -510,12 +514,12 @@ Test(peers, the_main_and_entries_lanes_end_together)
         struct loop *loop = loop_new();
         struct end a, b = {.id = B, .scheme = "http"};
         int listener = listen_at(&b.port), fds[PEER_LANE_COUNT];
-        struct peer_header response = from_b;
+        struct peer_header response = answer_of_b;
 
         end_start(&a, loop, A, "http", NULL);
         a.peers->timeout_ms = 120000; /* No timeout may end them within this test. */
         end_meet(&a, &b);
-        accept_lanes(&a, listener, PEER_HEADER_KNOWS_STATES, fds);
+        accept_lanes(&a, listener, fds);
         response.generation += i == ANOTHER_PROCESS_RESPONDS;
         if (i != ENTRIES_IS_REFUSED)
             greet(fds[PEER_LANE_ENTRIES], &response);
@@ -574,7 +578,7 @@ Test(peers, a_member_that_takes_nothing)
     end_meet(&a, &deaf);
     for (int i = 0; i < FIRST_LANES; i++) {
         WAIT_FOR(loop, (fds[i] = accept(listener, NULL, NULL)) >= 0);
-        greet(fds[i], &from_b);
+        greet(fds[i], &answer_of_b);
     }
     WAIT_FOR(loop, peers_is_up(a.peers, deaf.id));
     while (end_say(&a, deaf.id, PEER_LANE_MAIN, 0, FRAME_BYTES))
@@ -610,7 +614,7 @@ Test(peers, who_hangs_up_again_and_again_is_called_again)
     for (int i = 0; i < 60; i++) {
         WAIT_FOR(loop, (fd = accept(listener, NULL, NULL)) >= 0);
         if (i % 3 == 0)
-            greet(fd, &from_b);
+            greet(fd, &answer_of_b);
         if (i % 3 == 1)
             send_all(fd,
                      BYTES_LIT("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n........"));

@@ -1,8 +1,11 @@
-/* raftd's proposer on a real core whose log has no room. */
+/* raftd's proposer on a real core. */
 #include <criterion/criterion.h>
 #include <errno.h>
 
+#include "lib/loop/loop.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/entry.h"
+#include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "raftd/consensus/consensus.h"
@@ -13,7 +16,6 @@
 
 __typeof__(consensus_raft) __wrap_consensus_raft;
 __typeof__(consensus_arm) __wrap_consensus_arm;
-__typeof__(peers_all_have) __wrap_peers_all_have;
 __typeof__(peers_key_is_revoked) __wrap_peers_key_is_revoked;
 
 static struct net *net;
@@ -27,11 +29,6 @@ struct raft *__wrap_consensus_raft(const struct consensus *c)
 void __wrap_consensus_arm(struct consensus *c)
 {
     requested_turns++;
-}
-
-bool __wrap_peers_all_have(const struct peers *peers, uint32_t ability)
-{
-    return true;
 }
 
 bool __wrap_peers_key_is_revoked(struct peers *peers, uint64_t tag)
@@ -61,4 +58,34 @@ Test(proposer, the_first_v2_write_waits_for_room_without_requesting_turns)
     cr_assert_eq(requested_turns, 1);
     proposer_free(p);
     net_free(net);
+}
+
+Test(proposer, a_new_kind_of_entry_waits_for_the_cluster_version)
+{
+    enum { NEW_KIND = PROTO_KIND_MAX };
+    static const struct {
+        unsigned int version, kind;
+        int outcome;
+    } rows[] = {
+        {0, PROTO_KIND_PUT, 0},
+        {0, NEW_KIND, OUT_NOT_CAPABLE},
+        {CLUSTER_VERSION_MIN, PROTO_KIND_LEASE_GRANT_RESERVED, 0},
+        {CLUSTER_VERSION_MIN, NEW_KIND, OUT_NOT_CAPABLE},
+        {CLUSTER_VERSION_MIN, PROTO_KIND_CLUSTER_VERSION, 0},
+        {CLUSTER_VERSION_MIN, PROTO_KIND_RECOVERY, 0},
+        {CLUSTER_VERSION_MAX, NEW_KIND, 0},
+    };
+    struct raftd_self self = {.loop = loop_new(), .member_id = 1};
+    struct proposer *p = proposer_new(&(struct proposer_args){.self = &self});
+
+    net = net_new_conf(3, 3, &(struct raft_config){0});
+    net_elect(net, 1);
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        self.cluster_version = rows[i].version;
+        cr_expect_eq(proposer_propose_own(p, (enum proto_kind)rows[i].kind, BYTES_EMPTY),
+                     rows[i].outcome, "row %zu", i);
+    }
+    proposer_free(p);
+    net_free(net);
+    loop_free(self.loop);
 }

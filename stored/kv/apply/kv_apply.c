@@ -24,6 +24,7 @@
 
 #include "lib/etcd/downgrade.h"
 #include "lib/etcd/fields.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/freeze.h"
 #include "lib/proto/outcome.h"
@@ -250,22 +251,37 @@ static int apply_conf_change(struct kv *kv, struct apply *a, struct bytes body)
     return OUT_OK;
 }
 
+static int apply_etcd_version(struct kv *kv, struct bytes body)
+{
+    enum { VERSION_BYTES_MAX = 64 };
+
+    if (body.len == 0 || body.len > VERSION_BYTES_MAX || memchr(body.data, '/', body.len) != NULL)
+        return OUT_MALFORMED;
+    buf_clear(&kv->etcd_version);
+    buf_append_bytes(&kv->etcd_version, body);
+    kv->version_changed = true;
+    return OUT_OK;
+}
+
+static void raise_cluster_version(struct kv *kv, unsigned int version)
+{
+    if (version <= kv_cluster_version(kv))
+        return;
+    kv->cluster_version = (uint8_t)version;
+    kv->version_changed = true;
+}
+
 static int apply_cluster_version(struct kv *kv, struct bytes body)
 {
-    enum { CLUSTER_VERSION_BYTES_MAX = 64 };
-
-    if (body.len == 0 || body.len > CLUSTER_VERSION_BYTES_MAX ||
-        memchr(body.data, '/', body.len) != NULL)
+    if (body.len != 1 || body.data[0] > CLUSTER_VERSION_MAX)
         return OUT_MALFORMED;
-    buf_clear(&kv->cluster_version);
-    buf_append_bytes(&kv->cluster_version, body);
-    kv->version_changed = true;
+    raise_cluster_version(kv, body.data[0]);
     return OUT_OK;
 }
 
 static int apply_downgrade(struct kv *kv, struct apply *a, struct bytes target)
 {
-    struct bytes version = kv_cluster_version(kv);
+    struct bytes version = kv_etcd_version(kv);
     bool under_way = kv_downgrade(kv).len != 0;
     int outcome = OUT_OK;
 
@@ -275,17 +291,16 @@ static int apply_downgrade(struct kv *kv, struct apply *a, struct bytes target)
         outcome = OUT_NO_INFLIGHT_DOWNGRADE;
     if (outcome != OUT_OK)
         return outcome;
-    kv->cluster_version.len = version.len;
+    kv->etcd_version.len = version.len;
     if (target.len != 0) {
-        buf_append_u8(&kv->cluster_version, '/');
-        buf_append_bytes(&kv->cluster_version, target);
+        buf_append_u8(&kv->etcd_version, '/');
+        buf_append_bytes(&kv->etcd_version, target);
     }
     kv->version_changed = true;
     if (a->message == NULL)
         return OUT_OK;
     kv_put_header(a->message, a->header, kv->revision);
-    pb_put_bytes(a->message, PB_DOWNGRADE_RESPONSE__VERSION,
-                 downgrade_shown(kv_cluster_version(kv)));
+    pb_put_bytes(a->message, PB_DOWNGRADE_RESPONSE__VERSION, downgrade_shown(kv_etcd_version(kv)));
     return OUT_OK;
 }
 
@@ -321,6 +336,8 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
         return apply_alarm(kv, a, &payload);
     case PROTO_KIND_MEMBER_ATTR:
         return apply_member_attr(kv, payload.body);
+    case PROTO_KIND_ETCD_VERSION:
+        return apply_etcd_version(kv, payload.body);
     case PROTO_KIND_CLUSTER_VERSION:
         return apply_cluster_version(kv, payload.body);
     case PROTO_KIND_DOWNGRADE:
@@ -328,6 +345,7 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     case PROTO_KIND_CONF_CHANGE:
         return apply_conf_change(kv, a, payload.body);
     case PROTO_KIND_RECOVERY:
+        raise_cluster_version(kv, cluster_version_needed(entry->data));
         return kv_apply_recovery(kv, &a->writer, payload.body);
     case PROTO_KIND_CONTENTS: /* a question to the daemon around this */
     case PROTO_KIND_NOTHING:
@@ -457,7 +475,8 @@ uint64_t kv_end_turn(struct kv *kv)
         .has_version = kv->version_changed,
         .has_auth_ops = kv->auth_ops.len > 0,
         .auth_ops = buf_bytes(&kv->auth_ops),
-        .version = buf_bytes(&kv->cluster_version),
+        .version = buf_bytes(&kv->etcd_version),
+        .cluster_version = kv->version_changed ? kv->cluster_version : 0,
         .has_lease_ops = kv->leases.ops.len > 0,
         .lease_ops = buf_bytes(&kv->leases.ops),
         .has_v2_ops = kv->v2.ops.len > 0,

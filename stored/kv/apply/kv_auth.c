@@ -31,6 +31,7 @@ static const uint8_t entry_needs[PROTO_KIND_MAX + 1] = {
     [PROTO_KIND_LEASE_GRANT_RESERVED] = NEED_USER,
     [PROTO_KIND_LEASE_REVOKE] = NEED_CONTENT,
     [PROTO_KIND_MEMBER_ATTR] = NEED_INTERNAL,
+    [PROTO_KIND_ETCD_VERSION] = NEED_INTERNAL,
     [PROTO_KIND_CLUSTER_VERSION] = NEED_INTERNAL,
     /* raft has carried it out already: asked of stored (AUTH_NEED) before it is proposed */
     [PROTO_KIND_CONF_CHANGE] = NEED_ANYONE,

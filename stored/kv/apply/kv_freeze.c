@@ -75,6 +75,7 @@ int kv_freeze_admit_entry(const struct kv *kv, enum proto_kind kind)
     case PROTO_KIND_ALARM:
     case PROTO_KIND_CONF_CHANGE: /* Raft has carried it out already. */
     case PROTO_KIND_MEMBER_ATTR:
+    case PROTO_KIND_ETCD_VERSION:
     case PROTO_KIND_CLUSTER_VERSION:
     case PROTO_KIND_CONTENTS:
     case PROTO_KIND_RECOVERY:

@@ -334,7 +334,8 @@ static void forget(struct kv *kv)
     store_members_fini(&kv->members);
     store_alarms_fini(&kv->alarms);
     lease_table_fini(&kv->leases);
-    buf_clear(&kv->cluster_version);
+    buf_clear(&kv->etcd_version);
+    kv->cluster_version = 0;
     auth_store_fini(&kv->auth);
     v2_store_fini(&kv->v2);
     v2_store_init(&kv->v2);

@@ -303,7 +303,7 @@ struct kv_export *kv_export_new(struct kv *kv)
     v2_backup_begin(&e->v2, &kv->v2, kv->applied_index, kv->applied_term);
     e->is_v2_migrated = v2_store_is_migrated(&kv->v2);
     e->leases = xreallocarray(NULL, e->view.left + 1, sizeof(e->leases[0]));
-    if (kv_cluster_version(kv).len > 0) /* once it is decided */
+    if (kv_etcd_version(kv).len > 0) /* once it is decided */
         add(e, ETCD_CLUSTER, BYTES_LIT("clusterVersion"), BYTES_LIT(FORMAT_VERSION));
     add_auth(e, &kv->auth);
     add_meta(e, kv);
