@@ -14,6 +14,7 @@
 #include "lib/server/limits.h"
 #include "lib/tls/tls.h"
 #include "lib/util/net/tcp.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/proto/gatewayd_raftd.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -314,6 +315,11 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",
                 hashes_mismatch_count(r->hashes));
+    metrics_u64(b, "conclave_cluster_version", "gauge",
+                "The cluster version that this member has applied, or 0 while it starts.",
+                r->self.cluster_version);
+    metrics_u64(b, "conclave_cluster_version_max", "gauge",
+                "The highest cluster version that this member supports.", CLUSTER_VERSION_MAX);
     metrics_u64(
         b, "conclave_raftd_keyspace_unconfirmed", "gauge",
         "1 if this member has received a copy of the keyspace that no hash comparison has confirmed yet.",

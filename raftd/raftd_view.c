@@ -4,7 +4,6 @@
 #include <inttypes.h>
 #include <sys/statvfs.h>
 #include "config.h"
-#include "lib/proto/cluster_version.h"
 #include "lib/util/text/go_text.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -88,10 +87,6 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
         buf_appendf(b, ",\"rtt_seconds\":%.6f", (double)stats.last_round_trip_ns / 1e9);
     if (r->peers != NULL && raftd_view_hears(r, m->id) && peers_process(r->peers, m->id) != 0)
         buf_appendf(b, ",\"process\":\"%" PRIx64 "\"", peers_process(r->peers, m->id));
-    buf_appendf(b, ",\"cluster_version_max\":%u",
-                m->id == r->self.member_id ? CLUSTER_VERSION_MAX
-                : r->peers != NULL         ? peers_version(r->peers, m->id)
-                                           : 0);
     /* A new leader does not know the position of a member that it has not heard from. */
     if (m->id == r->self.member_id && consensus_is_leader(r->consensus))
         buf_appendf(b, ",\"lag\":0");
@@ -170,7 +165,6 @@ void raftd_view(struct raftd *r, struct buf *b)
                 "{\"id\":\"%" PRIx64 "\",\"cluster_id\":\"%" PRIx64
                 "\",\"version\":\"" PACKAGE_VERSION "\",\"term\":%" PRIu64,
                 r->self.member_id, r->self.cluster_id, status->term);
-    buf_appendf(b, ",\"cluster_version\":%u", r->self.cluster_version);
     buf_appendf(b, ",\"incarnation\":\"%" PRIx64 "\"",
                 identity_incarnation(disk_identity(r->disk)));
     buf_appendf(b, ",\"process\":\"%" PRIx64 "\"", r->self.process);

@@ -61,10 +61,6 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u8(b, m->is_removed);
     wire_put_u8(b, m->has_others);
     wire_put_u8(b, m->local_reads);
-    wire_put_u8(b, m->all_upgraded);
-    wire_put_u8(b, m->reaches_earlier_release);
-    wire_put_u8(b, m->knows_of_earlier_release);
-    wire_put_u8(b, m->reaches_0_3);
     wire_put_u8(b, m->enables_auth);
     wire_put_u64(b, m->leader_changes);
     wire_put_u64(b, m->proposals_pending);
@@ -97,10 +93,6 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->is_removed = get_bool(&r);
     ret->has_others = get_bool(&r);
     ret->local_reads = get_bool(&r);
-    ret->all_upgraded = get_bool(&r);
-    ret->reaches_earlier_release = get_bool(&r);
-    ret->knows_of_earlier_release = get_bool(&r);
-    ret->reaches_0_3 = get_bool(&r);
     ret->enables_auth = get_bool(&r);
     ret->leader_changes = wire_get_u64(&r);
     ret->proposals_pending = wire_get_u64(&r);

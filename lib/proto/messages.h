@@ -169,11 +169,6 @@ struct proto_raft_status {
      * change before the ROLE that takes this back has been acknowledged (stored/README.md). Valid
      * once applied >= commit_index of the ROLE that granted it, and only while the link is up. */
     bool local_reads;
-    /* Every other member ran a release after 0.2.0 when this process last reached it. */
-    bool all_upgraded;
-    bool reaches_earlier_release;  /* A member that is connected now runs 0.2.0 or earlier. */
-    bool knows_of_earlier_release; /* Likewise, but it may be down, or reach only other members. */
-    bool reaches_0_3;              /* A member that is connected now runs 0.3.0 or earlier. */
     bool enables_auth; /* The log has an AUTH_ENABLE that is not applied, and may be committed. */
     uint64_t leader_changes; /* seen by this process */
     uint64_t proposals_pending;

@@ -17,8 +17,7 @@ struct proto_propose_own {
 void proto_propose_own_encode(struct buf *b, const struct proto_propose_own *m);
 int proto_propose_own_decode(struct bytes body, struct proto_propose_own *ret);
 
-/* Whether a FORWARD is about simple tokens or the times of revisions, and not about leases. Earlier
- * releases would drop it, so raftd responds with OUT_UNIMPLEMENTED in place of such a leader. */
+/* Whether a FORWARD is about simple tokens or the times of revisions, and not about leases. */
 enum { PROTO_FORWARD_TOKENS = 0x80, PROTO_FORWARD_TIMES = 0x81 };
 static inline bool proto_forward_is_of_tokens(struct bytes body)
 {

@@ -45,7 +45,7 @@ void proto_report_member_encode(struct buf *b, const struct proto_report_member 
 bool proto_report_member_next(struct wire_reader *r, struct proto_report_member *ret)
 {
     ret->id = wire_get_u64(r);
-    ret->reach = (enum proto_report_reach)get_enum(r, PROTO_REPORT_ASKED, PROTO_REPORT_UNSUPPORTED);
+    ret->reach = (enum proto_report_reach)get_enum(r, PROTO_REPORT_ASKED, PROTO_REPORT_UNREACHABLE);
     ret->name = wire_get_bytes(r);
     return !r->bad;
 }

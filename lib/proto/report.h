@@ -33,7 +33,6 @@ int proto_report_decode(struct bytes body, size_t body_bytes_max, struct proto_r
 enum proto_report_reach {
     PROTO_REPORT_ASKED = 0,
     PROTO_REPORT_UNREACHABLE = 1,
-    PROTO_REPORT_UNSUPPORTED = 2, /* its release has no reports */
 };
 
 /* REPORT_MEMBERS is a sequence of these. */

@@ -20,7 +20,11 @@ def previous() -> Target:
 
 def version_at(member: Member) -> tuple[int, int]:
     """The version that it has applied, and the format of its directory."""
-    return json.loads(member.http("/conclave/view")[1])["cluster_version"], int(Path(member.data_dir, "format").read_text())
+    return int(member.metric("conclave_cluster_version")), int(Path(member.data_dir, "format").read_text())
+
+
+def holders(member: Member) -> list[str]:
+    return json.loads(member.http("/conclave/status")[1])["cluster_version_held_by"]
 
 
 def expect_version(version: int, *members: Member) -> None:
@@ -66,8 +70,10 @@ def test_waits_for_an_absent_member_and_lasts() -> None:
             member.wait_state("serving")
         leave_behind(late, one, two)
         expect("the versions without the third member", [version_at(one), version_at(two)], [(4, 4)] * 2)
+        expect("who holds it back", holders(one), [f"{late.id:x}"])
         late.start()
         expect_version(5, one, two, late)
+        expect("who holds it back afterwards", holders(one), [])
         # Without a quorum nobody can commit it again, so it has to come from the keyspace.
         cluster.stop()
         one.launch()
@@ -97,6 +103,7 @@ def test_a_downgrade_is_possible_until_it_rises() -> None:
             cluster.move_leader(leader)
             write_everywhere(*cluster.members)
         expect("the versions", [version_at(one), version_at(two)], [(4, 4)] * 2)
+        expect("who holds it back", holders(one), [old.name])
         restart_as(two, previous(), crash=True)
         restart_as(two, cluster.target)
         restart_as(old, cluster.target)
