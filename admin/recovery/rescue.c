@@ -76,8 +76,6 @@ static struct survivor describe(const struct survey_member *m)
         s.lacks_wal = facts_have_state(f, "repairing-wal");
         s.term = (uint64_t)MAX(fact_count(f, M_LAST_LOG_TERM), 0);
         s.index = (uint64_t)MAX(fact_count(f, M_LAST_LOG_INDEX), 0);
-        if (s.index == 0) /* Earlier releases report only the commit index. */
-            s.index = (uint64_t)MAX(fact_count(f, M_COMMIT_INDEX), 0);
         /* The state names only one of the two losses. */
         s.lacks_keyspace =
             facts_have_state(f, "repairing-keyspace") || (s.lacks_wal && s.index == 0);

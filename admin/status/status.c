@@ -324,6 +324,11 @@ static void put_cluster(struct buf *b, struct host_survey *host)
         put_redundancy(b, s);
         put_standbys(b, host);
     }
+    if (s->version_holders.count > 0)
+        buf_appendf(b,
+                    "Upgrade:      the cluster version stays at %" PRId64
+                    " until this release runs on %s\n",
+                    s->cluster_version, texts_join(&s->pool, &s->version_holders, ", "));
     put_proxies(b, host);
     put_quota(b, s);
     buf_appendf(b, "Alarms:       %s\n",

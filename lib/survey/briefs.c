@@ -35,8 +35,7 @@ static void add_source(struct survey *survey, const struct briefs *briefs, const
     if (b->absence == NULL)
         source_read_metrics(&survey->pool, s,
                             &(struct facts){page, briefs->asked_s, briefs->answered_s});
-    /* An earlier release is like a server that responds, but has no such page. */
-    s->contact = (struct contact){.reach = s->id != 0 || b->is_older ? REACH_RESPONDS : REACH_NONE};
+    s->contact = (struct contact){.reach = s->id != 0 ? REACH_RESPONDS : REACH_NONE};
     if (s->id == 0)
         snprintf(s->contact.why, sizeof(s->contact.why), "%s",
                  b->absence != NULL ? b->absence : "its raftd does not respond");

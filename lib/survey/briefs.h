@@ -14,7 +14,6 @@ struct brief {
     uint64_t id;
     struct bytes view, metrics;
     const char *absence; /* why it has sent nothing; else NULL */
-    bool is_older;       /* The reason is its release. */
 };
 
 struct briefs {

@@ -219,16 +219,12 @@ static void check_versions(struct checkup *d)
             checkup_add(d, GRADE_WARNING, 0, "%s runs %s, %s runs %s", first_name, first, m->name,
                         version);
         }
-        /* See add_source in briefs.c. */
-        if (d->visit == NULL && m->ports[PORT_CLIENT] != NULL &&
-            m->ports[PORT_CLIENT]->contact.reach == REACH_RESPONDS &&
-            m->ports[PORT_CLIENT]->page == NULL) {
-            d->subject = m->name;
-            checkup_add(d, GRADE_WARNING, 0, "%s runs an earlier release, which sends no reports",
-                        m->name);
-            d->subject = "";
-        }
     }
+    if (d->survey->version_holders.count > 0)
+        checkup_add(d, GRADE_WARNING, 0,
+                    "the cluster version stays at %" PRId64 " until the newest release runs on %s",
+                    d->survey->cluster_version,
+                    texts_join(&d->survey->pool, &d->survey->version_holders, ", "));
     if (first != NULL && !checkup_has_found(d))
         checkup_add(d, GRADE_OK, 0, "%s", first);
 }
@@ -325,7 +321,7 @@ const struct check checks_of_members[] = {
      * of `peer-auto-tls` are ignored, because no peer verifies them. */
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its CA; no restart is needed."},
-    /* Warns if the members run different releases. */
+    /* Warns if the members run different releases, or if one holds the cluster version back. */
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},
     /* Warns if the members differ in a setting that should be the same on all of them. These are
      * `auto-compaction-mode`, `auto-compaction-retention`, `quota-backend-bytes`,

@@ -307,6 +307,24 @@ static void conclude_replicated(struct survey *s, const struct subject *subject)
         texts_add(&s->pool, &s->alarms, "UNKNOWN");
 }
 
+/* The leader waits for members that are down too (lib/proto/cluster_version.h). */
+static void conclude_version(struct survey *s)
+{
+    int64_t highest = 0;
+
+    FOR_EACH(m, s->members, s->member_count) {
+        s->cluster_version = MAX(s->cluster_version, fact_count(m->facts, M_CLUSTER_VERSION));
+        highest = MAX(highest, fact_count(m->facts, M_CLUSTER_VERSION_MAX));
+    }
+    if (s->cluster_version == 0 || s->cluster_version >= highest)
+        return;
+    FOR_EACH(m, s->members, s->member_count)
+        if (m->facts != NULL
+                ? fact_count(m->facts, M_CLUSTER_VERSION_MAX) < highest || m->state == STATE_CUT_OFF
+                : m->state != STATE_CONNECTED)
+            texts_add(&s->pool, &s->version_holders, m->name);
+}
+
 void survey_add_certificate(struct survey *s, struct certificate c)
 {
     if (c.expires != 0)
@@ -348,6 +366,7 @@ void survey_conclude(struct survey *s, const struct view *given)
         m->conflicts_with = find_log_conflict(s, m);
     conclude_quorum(s, &subject);
     conclude_replicated(s, &subject);
+    conclude_version(s);
     subject_list_conflicts(&subject);
     FOR_EACH(source, s->sources, s->source_count)
         add_endpoint_certificate(s, *source);

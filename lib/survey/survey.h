@@ -110,6 +110,8 @@ struct survey {
     int voters, voters_available, failures_tolerated;
     const struct facts *replicated; /* the best page for what all members share; or NULL */
     int64_t standby_count;
+    int64_t cluster_version;      /* 0: unknown */
+    struct texts version_holders; /* the members that keep it from rising */
     struct texts alarms;
     struct conflict *conflicts;
     size_t conflict_count;

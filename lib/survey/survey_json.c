@@ -198,6 +198,9 @@ json_t *survey_json(const struct survey *s)
     put_id(o, "cluster_id", s->history.cluster_id, s->history.cluster_id != 0);
     put_id(o, "incarnation", s->history.incarnation, s->history.has_incarnation);
     json_put_text(o, "leader", s->leader);
+    if (s->cluster_version != 0)
+        put_count(o, "cluster_version", s->cluster_version);
+    json_object_set_new(o, "cluster_version_held_by", array_of(&s->version_holders));
     put_flag(o, "auth_enabled", s->replicated, M_AUTH_ENABLED);
     if (fact_count(s->replicated, M_ALARM_ACTIVE) >= 0)
         json_object_set_new(o, "alarms", array_of(&s->alarms));
