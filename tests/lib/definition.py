@@ -32,6 +32,7 @@ class Test:
     covers: tuple = ()
     is_seeded: bool = False
     file: str = ""  # relative to tests/
+    rank: str = "usual"  # from ranks.txt
     is_broken: bool = False  # it stands for tests that cannot be found
 
     def __post_init__(self):

@@ -163,7 +163,27 @@ def test_chooses_by_folder_file_and_name():
                             (["--seeds=3"], "takes a seed"), (["--seeds=9..1"], "FIRST..LAST"), (["--with=a=1"], "no parameters")]:
             expect_in(text, p.check(*words, status=2, last="0 passed, 1 failed"))
         p.write("tests/ranks.txt", "lnog api other\n")
-        expect_in("is not one of slow", p.check(status=2, last="0 passed, 1 failed"))
+        expect_in("is not one of usual", p.check(status=2, last="0 passed, 1 failed"))
+
+
+@alone
+def test_each_file_has_its_first_tests_in_the_usual_run():
+    with project() as p:
+        p.write("tests/ranks.txt", "first 2 a\nslow a/b costly\nusual a/c late\n")
+        p.write("tests/a/test_b.py", """
+            def test_costly(): pass
+            @options(needs=["released:0.4.0"])
+            def test_upgrade(): pass
+            @options(cases=["x", "y"], seeds=[1, 2])
+            def test_one(case, seed): pass
+            def test_two(): pass
+            def test_three(): pass
+            """)
+        p.write("tests/a/test_c.py", "def test_early(): pass\ndef test_late(): pass")
+        usual = p.names()
+        expect("the usual tests", usual, ["a/b/one-x-1", "a/b/two", "a/c/late"])
+        expect("the tests of CI", len(set(p.names(".")) | set(usual)), 10)
+        expect("the slow tests", len(set(p.names("slow")) - set(usual)), 7)
 
 
 @alone

@@ -46,10 +46,12 @@ def test_ranks():
     tests = discover(TESTS)
     expect("patterns of ranks.txt that match no test",
            [pattern for _, pattern in ranks.patterns() if not any(ranks.matches(test.name, pattern) for test in tests)], [])
-    expect("tests with two ranks",
-           [test.name for test in tests if len({rank for rank, pattern in ranks.patterns() if ranks.matches(test.name, pattern)}) > 1], [])
-    expect("tests of the README that the usual run omits", [test.name for name in selection.read_sets()["README.md"]
-                                                            for test, _ in selection.by_name(tests, name) if ranks.of(test) != "usual"], [])
+    expect("tests with two ranks", [test.name for test in tests if len(ranks.stated(test)) > 1], [])
+    expect("folders of ranks.txt that do not exist", [folder for folder in ranks.limits() if not (TESTS / folder).is_dir()], [])
+    ranks.assign(tests)
+    sets = {key: [test for name in names for test, _ in selection.by_name(tests, name)] for key, names in selection.read_sets().items()}
+    expect("tests of the README that the usual run omits", [test.name for test in sets["README.md"] if test.rank != "usual"], [])
+    expect("source folders without a usual test",
+           [key for key, own in sets.items() if own and any((TOP / key).rglob("*.c")) and all(test.rank != "usual" for test in own)], [])
     expect("tests that make the usual run compile the product again; rank them as slow",
-           [test.name for test in tests if ranks.of(test) == "usual" and
-            any(need.startswith(("released", "asan", "libfuzzer")) for need in test.needs)], [])
+           [test.name for test in tests if test.rank == "usual" and ranks.compiles_again(test)], [])

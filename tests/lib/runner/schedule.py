@@ -14,7 +14,7 @@ from .. import processes
 from . import needs
 from .process import Child
 
-FEWEST_PER_CORE, MOST_PER_CORE = 2, 6
+FEWEST_PER_CORE, MOST_PER_CORE = 2, 8
 SAMPLE_S = 0.2
 IDLE_ENOUGH = 0.1
 SUDO_REFRESH_S = 60
@@ -48,7 +48,7 @@ class Schedule:
         self.fewest, self.most = (jobs or per_core * len(self.cores.names) for per_core in (FEWEST_PER_CORE, MOST_PER_CORE))
         self.builds = needs.builds(tests)
         # No long test starts last. The others are mixed, because whole stages mostly wait or mostly compute.
-        self.tests = sorted(tests, key=lambda test: (-test.timeout_s, zlib.crc32(test.name.encode())))
+        self.tests = sorted(tests, key=lambda test: (-test.timeout_s, test.rank == "usual", zlib.crc32(test.name.encode())))
         self.built = {}  # the Child of each build that has ended
         self.running = []
         self.blocked = set()  # the names of jobs that wait for the running build
@@ -58,9 +58,16 @@ class Schedule:
         self.built[build.name.removeprefix("build/")] = outcome
         self.blocked.clear()
 
+    def _candidates(self, queue):
+        """A scenario on booted hosts alternates between long waits and bursts. Too many would start during the waits, and
+        prolong each other's load. So beyond one per core, they start only if nothing else can."""
+        is_crowded = sum(child.test.root for child in self.running) >= len(self.cores.names)
+        return sorted((job for job in queue if job.name not in self.blocked),
+                      key=lambda job: is_crowded and job.root and queue is self.tests)
+
     def _take(self, queue):
         """The first job whose builds have succeeded. Jobs whose builds have not are reported on the way."""
-        for job in [job for job in queue if job.name not in self.blocked]:
+        for job in self._candidates(queue):
             builds = [self.built.get(name) for name in needs.names(job)]
             if lacking := next((build for build in builds if build and build.status != 0), None):
                 queue.remove(job)

@@ -43,6 +43,7 @@ def by_name(tests, word):
     """A whole name, perhaps without its seed, or its folder, else its end, else any piece of it."""
     word = word.replace("_", "-").replace("::", "/")
     bare = word.removeprefix("test-")
+    tests = [test for test in tests if bare in test.name.replace("_", "-") or test.parts]  # Most are ruled out cheaply.
     for accepts in (lambda name: _is_below(name, word) or word == re.sub(r"-\d+$", "", name),
                     lambda name: name.endswith((f"/{word}", f"/{bare}")), lambda name: bare in name):
         if found := _matching(tests, lambda name, accepts=accepts: accepts(name.replace("_", "-"))):
@@ -80,7 +81,7 @@ def _by_word(tests, word, sets):
             if found := _by_source(tests, place.relative_to(TOP), sets):
                 return found
     if word == "slow":
-        return [(test, None) for test in tests if ranks.of(test) == word]
+        return [(test, None) for test in tests if test.rank == word]
     if word in sets:
         return [pair for name in sets[word] for pair in by_name(tests, name)]
     return by_name(tests, word.removeprefix("tests/").rstrip("/"))
@@ -99,6 +100,7 @@ def _unknown(tests, word, sets):
 def select(tests, words, long=False):
     """The chosen tests in their order. A word that matches only tests of the ranks long or named chooses them anyway.
     A broken file is always chosen, because nobody knows the names of its tests."""
+    ranks.assign(tests)
     sets, chosen = read_sets(), {test.name: None for test in tests if test.is_broken}
     tiers = [ranks.ALL[:3 if long else 2 if words else 1], ["slow"], ["long"], ["named"]]
     for word in words or [str(TOP)]:
@@ -107,9 +109,9 @@ def select(tests, words, long=False):
             continue
         if not found:
             raise _unknown(tests, word, sets)
-        tier = next(tier for tier in tiers if any(ranks.of(test) in tier for test, _ in found))
+        tier = next(tier for tier in tiers if any(test.rank in tier for test, _ in found))
         for test, parts in found:
-            if ranks.of(test) in tier:
+            if test.rank in tier:
                 before = chosen.get(test.name, [])
                 chosen[test.name] = None if parts is None or before is None else [*before, *parts]
     tests = [test for test in tests if test.name in chosen]
