@@ -11,7 +11,7 @@ FREE_BYTES_MIN = 8 << 30
 # The beginnings of the names of tests that depend on the page cache, on direct I/O, on the kind of the file system, or on
 # /dev/shm being something else, or that write gigabytes.
 ON_DISK = ("cluster/storage/", "cluster/operations/container/", "corruption/", "degradation/catch-up/", "degradation/disks/",
-           "load/", "soak/")
+           "load/", "recovery/admin/directory-on-the-root-file-system", "soak/")
 
 
 def _is_usable(directory: str) -> bool:
