@@ -92,8 +92,6 @@ static SSL_CTX *new_ssl(struct tls_context *ctx)
     SSL_CTX_set_mode(ssl, SSL_MODE_AUTO_RETRY | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_cert_verify_callback(ssl, tls_verify_peer, ctx);
-    if (verifies_peer(ctx))
-        tls_der_watch(ssl);
     if (ctx->role == TLS_SERVER)
         set_up_server(ctx, ssl);
     else

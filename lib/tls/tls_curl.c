@@ -84,7 +84,6 @@ static CURLcode on_context(CURL *curl, void *ssl, void *user)
         return CURLE_SSL_CERTPROBLEM;
     }
     SSL_CTX_set_cert_verify_callback(ssl, verify, user);
-    tls_der_watch(ssl);
     return CURLE_OK;
 }
 

@@ -158,11 +158,12 @@ static int refuse_mismatch(char **ret_error, const char *cert_file, const char *
 static int refuse_weak(char **ret_error, const char *path, SSL_CTX *ssl, X509 *cert)
 {
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
+    bool is_weakly_signed = ERR_GET_REASON(ERR_peek_last_error()) == SSL_R_CA_MD_TOO_WEAK;
     CLEANUP(freep) char *defect = tls_cert_weak_key(cert, SSL_CTX_get_security_level(ssl));
     CLEANUP(freep) char *name = tls_subject(cert), *why = NULL;
 
-    if (defect == NULL)
-        defect = tls_cert_weak_signature(cert);
+    if (defect == NULL && is_weakly_signed)
+        defect = tls_cert_explain_signature(cert);
     why =
         xasprintf("the certificate \"%s\" %s: %s", name, defect != NULL ? defect : "cannot be used",
                   reason != NULL ? reason : "refused by OpenSSL");
@@ -302,7 +303,7 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     X509_STORE *store = SSL_CTX_get_cert_store(ssl);
-    size_t count = 0, sloppy_count = 0;
+    size_t count = 0;
     int r = tls_read_file(ca_file, &data, ret_error);
     CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
 
@@ -315,23 +316,17 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
             return refuse(ret_error, ca_file, TLS_MALFORMED_CA);
         if (cert == NULL)
             continue;
-        if (!tls_der_has_strict_frame(buf_bytes(&pem.der))) {
-            sloppy_count++;
-            continue;
-        }
         if (X509_STORE_add_cert(store, cert) != 1 ||
             (server ? SSL_CTX_add_client_CA(ssl, cert) != 1
                     : !tls_name_managed_authority(ssl, cert)))
             return refuse(ret_error, ca_file, "one of its certificates cannot be used");
         count++;
     }
-    if (count == 0 && sloppy_count > 0)
-        return refuse(ret_error, ca_file, TLS_MALFORMED_CA);
     if (count == 0)
         return refuse_content(ret_error, ca_file, "there is no certificate in it", &data,
                               PEM_KIND_CERTIFICATE);
     ERR_clear_error();
-    *ret_skipped = pem.skipped + sloppy_count;
+    *ret_skipped = pem.skipped;
     return 0;
 }
 

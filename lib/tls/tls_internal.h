@@ -17,7 +17,6 @@ enum {
     TLS_KEY_ID_CHARS = 64,      /* SHA-256 of the SubjectPublicKeyInfo, in hex */
 };
 
-#define TLS_ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 #define TLS_MALFORMED_CA "one of its certificates is malformed"
 #define TLS_CA_DROPPED "the CA of its certificate is no longer trusted"
 
@@ -171,14 +170,6 @@ bool tls_crls_revoke(const struct tls_crls *crls, const STACK_OF(X509) * chain,
 /* After tls_chain_verify; `crls` may be NULL. X509_V_OK, or the code of the refusal with *ret_why. */
 int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why);
 
-/* tls_der.c */
-bool tls_der_is_strict(X509 *cert);
-/* The encoding around the signed part, which OpenSSL forgets when it decodes a certificate. */
-bool tls_der_has_strict_frame(struct bytes der);
-/* Checks that for the certificates of each handshake, and tells the result to its verification. */
-void tls_der_watch(SSL_CTX *ssl);
-bool tls_der_was_sent_strictly(X509_STORE_CTX *store);
-
 /* tls_verify.c: SSL_CTX_set_cert_verify_callback; arg is the context. */
 int tls_verify_peer(X509_STORE_CTX *store, void *arg);
 
@@ -191,53 +182,16 @@ bool tls_chain_verify_again(const struct tls_stream *s, X509_STORE *cas, X509 *l
                             STACK_OF(X509) * sent, unsigned long flags,
                             STACK_OF(X509) * *ret_chain);
 
-/* As in Go, only a certificate of version 3 has extensions, whatever another one carries. */
-static inline int tls_extension_count(const X509 *cert)
-{
-    return X509_get_version(cert) == X509_VERSION_3 ? X509_get_ext_count(cert) : 0;
-}
-
-/* The encoded value, borrowed; or NULL. */
-static inline const ASN1_OCTET_STRING *tls_extension(const X509 *cert, int nid)
-{
-    int index = tls_extension_count(cert) > 0 ? X509_get_ext_by_NID(cert, nid, -1) : -1;
-
-    return index >= 0 ? X509_EXTENSION_get_data(X509_get_ext(cert, index)) : NULL;
-}
-
-/* OpenSSL's type for that extension, which the caller frees; or NULL. */
-static inline void *tls_decode_extension(const X509 *cert, int nid)
-{
-    return tls_extension_count(cert) > 0 ? X509_get_ext_d2i(cert, nid, NULL, NULL) : NULL;
-}
-
 /* tls_cert.c. NULL, or the defect as the rest of a sentence about the certificate (free()). */
-char *tls_cert_malformed(X509 *cert);
 char *tls_cert_weak_key(X509 *cert, int security_level);
-char *tls_cert_unusable(X509 *cert, int security_level); /* in any chain; includes the two above */
-char *tls_cert_weak_signature(X509 *cert);
+char *tls_cert_unusable(X509 *cert, int security_level); /* in any chain; includes a weak key */
+char *tls_cert_explain_signature(X509 *cert); /* one that OpenSSL has found too weak; never NULL */
 /* For a leaf that has just been decoded: keeps OpenSSL's handshake from enforcing its keyUsage. */
 void tls_cert_ignore_key_usage(X509 *cert);
-/* NULL: it has none. The caller frees the list and its OIDs. */
-STACK_OF(ASN1_OBJECT) * tls_cert_policies(X509 *cert);
-
-/* tls_policy.c. The chain begins with the leaf, and has no malformed certificate. */
-bool tls_policies_are_valid(const STACK_OF(X509) * chain);
-
-/* tls_constraints.c */
-bool tls_is_ascii(const ASN1_STRING *text);
-bool tls_alt_names_are_valid(const GENERAL_NAMES *names);
-bool tls_constraints_are_valid(const NAME_CONSTRAINTS *constraints);
-bool tls_has_known_alt_name(X509 *cert);
-bool tls_has_only_known_constraints(X509 *cert);
-/* A name of `cert` that `ca` does not permit (free()), or NULL. Neither may be malformed. */
-char *tls_forbidden_name(X509 *cert, X509 *ca);
 
 /* tls_names.c */
-char *tls_common_name(X509 *cert); /* NULL: none, or none that is a text. free() */
-char *tls_subject(X509 *cert);     /* for people. free() */
-bool tls_is_same_name(const X509_NAME *a, const X509_NAME *b);
-void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN]);
+char *tls_common_name(X509 *cert);   /* NULL: none, or none that is a text. free() */
+char *tls_subject(X509 *cert);       /* for people. free() */
 void tls_make_printable(char *text); /* what a stranger calls itself, as part of a log line */
 bool tls_is_address(const char *text);
 bool tls_cert_has_names(X509 *cert);                   /* any host name or address */

@@ -1,8 +1,4 @@
-/*
- * For which names and addresses a certificate is valid, by the rules of Go's crypto/x509, because
- * certificates are made for etcd. OpenSSL's own check differs: "n*.example.com" matches there, and
- * ".example.com" asks for anything below it; "*.local" and "*.my_zone.example" match nothing.
- */
+/* The names of a certificate: which it is valid for, and how they are shown to people. */
 #include "lib/tls/tls_internal.h"
 
 #include <arpa/inet.h>
@@ -10,7 +6,6 @@
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -51,56 +46,37 @@ char *tls_subject(X509 *cert)
     return xstrdup(text);
 }
 
-/* Byte for byte. X509_NAME_cmp ignores case, blanks and the string type. */
-bool tls_is_same_name(const X509_NAME *a, const X509_NAME *b)
-{
-    const unsigned char *a_der, *b_der;
-    size_t a_len, b_len;
-
-    return X509_NAME_get0_der(a, &a_der, &a_len) == 1 &&
-           X509_NAME_get0_der(b, &b_der, &b_len) == 1 && a_len == b_len &&
-           memcmp(a_der, b_der, a_len) == 0;
-}
-
-/* One text for one address: an IPv4 address inside an IPv6 one is that address. */
-void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN])
-{
-    static const uint8_t mapped[12] = {[10] = 0xff, [11] = 0xff};
-
-    if (v6 && memcmp(bytes, mapped, sizeof(mapped)) == 0)
-        inet_ntop(AF_INET, bytes + sizeof(mapped), to, INET6_ADDRSTRLEN);
-    else
-        inet_ntop(v6 ? AF_INET6 : AF_INET, bytes, to, INET6_ADDRSTRLEN);
-}
-
-/* False: the text is no address. "[::1]" is one too. */
-static bool read_address(const char *text, char to[INET6_ADDRSTRLEN])
+/* Returns the length of the address, or 0 if the text is none. "[::1]" is one too, and an IPv4
+ * address in IPv6 form is that address. */
+static size_t read_address(const char *text, struct in6_addr *ret)
 {
     size_t len = strlen(text);
     bool brackets = len > 2 && text[0] == '[' && text[len - 1] == ']';
     CLEANUP(freep) char *inner = brackets ? xstrndup(text + 1, len - 2) : xstrdup(text);
-    uint8_t bytes[sizeof(struct in6_addr)];
 
-    if (inet_pton(AF_INET, inner, bytes) == 1)
-        tls_format_address(bytes, false, to);
-    else if (inet_pton(AF_INET6, inner, bytes) == 1)
-        tls_format_address(bytes, true, to);
-    else
-        return false;
-    return true;
+    if (inet_pton(AF_INET, inner, ret) == 1)
+        return sizeof(struct in_addr);
+    if (inet_pton(AF_INET6, inner, ret) != 1)
+        return 0;
+    if (!IN6_IS_ADDR_V4MAPPED(ret))
+        return sizeof(*ret);
+    memcpy(ret->s6_addr, ret->s6_addr + sizeof(*ret) - sizeof(struct in_addr),
+           sizeof(struct in_addr));
+    return sizeof(struct in_addr);
 }
 
 bool tls_is_address(const char *text)
 {
-    char address[INET6_ADDRSTRLEN];
+    struct in6_addr address;
 
-    return read_address(text, address);
+    return read_address(text, &address) != 0;
 }
 
 void tls_cert_each_name(X509 *cert, void (*visit)(void *user, const char *name, bool is_address),
                         void *user)
 {
-    GENERAL_NAMES *names = cert != NULL ? tls_decode_extension(cert, NID_subject_alt_name) : NULL;
+    GENERAL_NAMES *names =
+        cert != NULL ? X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL) : NULL;
 
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
         const GENERAL_NAME *name = sk_GENERAL_NAME_value(names, i);
@@ -118,7 +94,8 @@ void tls_cert_each_name(X509 *cert, void (*visit)(void *user, const char *name, 
             len = (size_t)ASN1_STRING_length(name->d.iPAddress);
             if (len != 4 && len != 16)
                 continue;
-            tls_format_address(ASN1_STRING_get0_data(name->d.iPAddress), len == 16, address);
+            inet_ntop(len == 4 ? AF_INET : AF_INET6, ASN1_STRING_get0_data(name->d.iPAddress),
+                      address, sizeof(address));
             visit(user, address, true);
         }
     }
@@ -138,64 +115,30 @@ bool tls_cert_has_names(X509 *cert)
     return found;
 }
 
-/* Only in valid names a star and a final dot mean anything. */
-static bool is_valid(const char *name, size_t len, bool is_pattern)
+/* OpenSSL takes a name with a leading dot for any name below it. */
+static bool has_host_name(X509 *cert, const char *name)
 {
-    size_t label_len = 0;
+    const unsigned int flags = X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS;
 
-    for (size_t i = 0; i < len; i++) {
-        uint8_t c = (uint8_t)name[i], lower = c | 0x20;
-        bool star = is_pattern && i == 0 && c == '*' && len > 1 && name[1] == '.';
-
-        if (c == '.' && label_len == 0)
-            return false;
-        if (c != '.' && c != '_' && !star && !(c >= '0' && c <= '9') &&
-            !(lower >= 'a' && lower <= 'z') && !(c == '-' && label_len != 0))
-            return false;
-        label_len = c == '.' ? 0 : label_len + 1;
-    }
-    return label_len != 0;
+    return *name != '\0' && *name != '.' && X509_check_host(cert, name, 0, flags, NULL) == 1;
 }
 
-static bool matches(const char *pattern, const char *host)
-{
-    size_t len = strlen(host), bare_len = len > 0 && host[len - 1] == '.' ? len - 1 : len;
-    const char *dot;
-
-    if (!is_valid(host, bare_len, false) || !is_valid(pattern, strlen(pattern), true))
-        return bare_len != 0 && strcasecmp(pattern, host) == 0;
-    if (pattern[0] == '*') {
-        dot = memchr(host, '.', bare_len);
-        if (dot == NULL)
-            return false;
-        bare_len -= (size_t)(dot - host);
-        host = dot;
-        pattern++;
-    }
-    return strlen(pattern) == bare_len && strncasecmp(pattern, host, bare_len) == 0;
-}
-
-struct search {
-    const char *name; /* or address, in its one form */
-    bool is_address, found;
-};
-
-static void compare(void *user, const char *name, bool is_address)
-{
-    struct search *s = user;
-
-    if (is_address == s->is_address)
-        s->found = s->found || (is_address ? strcmp(name, s->name) == 0 : matches(name, s->name));
-}
-
+/* OpenSSL's own wildcards need two further labels and no underscore, which the names of services
+ * and containers often lack. So the one wildcard that covers the name is looked up literally. */
 bool tls_cert_is_for(X509 *cert, const char *name)
 {
-    char address[INET6_ADDRSTRLEN];
-    bool is_address = read_address(name, address);
-    struct search s = {.name = is_address ? address : name, .is_address = is_address};
+    struct in6_addr address;
+    size_t address_len = read_address(name, &address), len = strlen(name);
+    CLEANUP(freep) char *bare = xstrndup(name, len > 0 && name[len - 1] == '.' ? len - 1 : len);
+    const char *dot = strchr(bare, '.');
+    CLEANUP(freep) char *wildcard = dot != NULL && dot != bare ? xasprintf("*%s", dot) : NULL;
 
-    tls_cert_each_name(cert, compare, &s);
-    return s.found;
+    if (cert == NULL)
+        return false;
+    if (address_len != 0)
+        return X509_check_ip(cert, address.s6_addr, address_len, 0) == 1;
+    return has_host_name(cert, name) || has_host_name(cert, bare) ||
+           (wildcard != NULL && has_host_name(cert, wildcard));
 }
 
 struct name_list {
@@ -216,18 +159,16 @@ static void add_name(void *user, const char *name, bool is_address)
 char *tls_cert_mismatch(X509 *cert, const char *name)
 {
     struct name_list l = {.text = BUF_INIT, .left = 10};
-    struct search as_host = {.name = name};
+    bool is_host_name = cert != NULL && tls_is_address(name) && has_host_name(cert, name);
     char *text;
 
     tls_cert_each_name(cert, add_name, &l);
-    if (tls_is_address(name))
-        tls_cert_each_name(cert, compare, &as_host);
     if (l.text.len == 0)
         text = xasprintf("certificate has no host or address (subjectAltName), not even %s", name);
     else
         text = xasprintf(
             "certificate is valid for %.*s, not for %s%s", (int)l.text.len, l.text.data, name,
-            as_host.found
+            is_host_name
                 ? ": it has that address as a DNS name, and needs it as an IP address (subjectAltName=IP:...)"
                 : "");
     tls_make_printable(text);

@@ -49,7 +49,7 @@ static enum tls_peer_role role_in_uri(const ASN1_IA5STRING *uri)
 /* A certificate with several roles has none. */
 static enum tls_peer_role role_of(X509 *cert)
 {
-    GENERAL_NAMES *names = tls_decode_extension(cert, NID_subject_alt_name);
+    GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
     enum tls_peer_role role = TLS_PEER_NO_ROLE;
     size_t count = 0;
 

@@ -1,7 +1,6 @@
 /*
- * The rules for a TLS peer's certificates. The input replaces the link of a valid chain that its second
+ * The rules for a TLS peer's certificates. The input replaces the link of a valid chain that its first
  * byte chooses, and is signed again. OpenSSL must confirm the signatures and times of an accepted chain.
- * A name and a constraint also come without DER, whose nested lengths few mutations survive.
  */
 #include <assert.h>
 #include <openssl/err.h>
@@ -9,7 +8,6 @@
 #include "lib/tls/tls_internal.h"
 #include "tests/fuzz/fuzz_chain.h"
 
-enum part { CERTIFICATE, NAMES };
 enum { SIGNATURE_BYTES = 64, SECURITY_LEVEL = 2 };
 
 static X509 *valid_link(enum fuzz_link link)
@@ -106,13 +104,12 @@ static void match_names(X509 *cert)
             free(tls_cert_mismatch(cert, hosts[i]));
 }
 
-static void read_certificate(struct bytes input)
+static void run(struct bytes input)
 {
     enum fuzz_link link = fuzz_take_byte(&input) % FUZZ_LINKS;
     CLEANUP(buf_fini) struct buf der = BUF_INIT;
     X509 *cert;
 
-    tls_der_has_strict_frame(input);
     buf_append_bytes(&der, input);
     sign(&der);
     cert = d2i_X509(NULL, &(const uint8_t *){der.data}, (long)der.len);
@@ -121,60 +118,11 @@ static void read_certificate(struct bytes input)
             tls_cert_ignore_key_usage(cert);
         if (verify_with(cert, link))
             find_role(cert);
-        free(tls_cert_weak_signature(cert));
+        free(tls_cert_explain_signature(cert));
         match_names(cert);
     }
     X509_free(cert);
     ERR_clear_error();
-}
-
-/* ---- a name and a constraint ---- */
-
-static GENERAL_NAME *set_name(GENERAL_NAME *name, int type, struct bytes value)
-{
-    ASN1_STRING *text =
-        ASN1_STRING_type_new(type == GEN_IPADD ? V_ASN1_OCTET_STRING : V_ASN1_IA5STRING);
-
-    ASN1_STRING_set(text, value.data, (int)value.len);
-    GENERAL_NAME_set0_value(name, type, text);
-    return name;
-}
-
-static void read_names(struct bytes input)
-{
-    static const int types[] = {GEN_DNS, GEN_EMAIL, GEN_URI, GEN_IPADD};
-    uint8_t choice = fuzz_take_byte(&input);
-    int type = types[choice / 2 % ARRAY_LEN(types)];
-    STACK_OF(GENERAL_SUBTREE) *list = sk_GENERAL_SUBTREE_new_null();
-    NAME_CONSTRAINTS *constraints = NAME_CONSTRAINTS_new();
-    GENERAL_NAMES *names = GENERAL_NAMES_new();
-    X509 *cert = X509_new();
-
-    sk_GENERAL_NAME_push(names, set_name(GENERAL_NAME_new(), type, fuzz_take_until(&input, "\n")));
-    while (input.len > 0) {
-        GENERAL_SUBTREE *subtree = GENERAL_SUBTREE_new();
-
-        set_name(subtree->base, type, fuzz_take_until(&input, "\n"));
-        sk_GENERAL_SUBTREE_push(list, subtree);
-    }
-    *(choice % 2 == 0 ? &constraints->permittedSubtrees : &constraints->excludedSubtrees) = list;
-    X509_set_version(cert, X509_VERSION_3);
-    X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0);
-    X509_add1_ext_i2d(cert, NID_name_constraints, constraints, 0, 0);
-    if (tls_alt_names_are_valid(names) && tls_constraints_are_valid(constraints))
-        free(tls_forbidden_name(cert, cert));
-    match_names(cert);
-    X509_free(cert);
-    GENERAL_NAMES_free(names);
-    NAME_CONSTRAINTS_free(constraints);
-    ERR_clear_error();
-}
-
-static void run(struct bytes input)
-{
-    static fuzz_part *const parts[] = {[CERTIFICATE] = read_certificate, [NAMES] = read_names};
-
-    fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
 
 /* ---- seeds ---- */
@@ -188,7 +136,7 @@ static void add_certificate(struct fuzz_corpus *c, enum fuzz_link link, const X5
     buf_append_u8(&b, link);
     buf_append(&b, der, (size_t)len);
     OPENSSL_free(der);
-    fuzz_add_kind(c, CERTIFICATE, buf_bytes(&b));
+    fuzz_add(c, buf_bytes(&b));
 }
 
 static void add_leaf_with_key(struct fuzz_corpus *c, int algorithm, ASN1_OBJECT *curve,
@@ -230,12 +178,6 @@ static void seed(struct fuzz_corpus *c)
     for (enum fuzz_link link = 0; link < FUZZ_LINKS; link++)
         add_certificate(c, link, valid_link(link));
     add_other_keys(c);
-    fuzz_add_kind(c, NAMES, BYTES_LIT("\1*.a.test\nh.a.test\n.test"));
-    fuzz_add_kind(c, NAMES, BYTES_LIT("\2\"u\\ v\"@a.test\nu.v@a.test\na.test"));
-    fuzz_add_kind(c, NAMES, BYTES_LIT("\4https://u:p@h.a.test:1/%41?q#f\n.a.test"));
-    fuzz_add_kind(c, NAMES, BYTES_LIT("\5x://[fd00::1%25e]:1\na.test"));
-    fuzz_add_kind(c, NAMES,
-                  BYTES_LIT("\6\x7f\0\0\1\n\x7f\0\0\2\xff\0\0\0\n\x7f\0\0\0\xff\xff\0\0"));
 }
 
 const struct fuzz_target fuzz_certificates = {

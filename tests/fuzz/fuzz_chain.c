@@ -20,7 +20,7 @@ static const struct {
      "permitted;email:a.test,permitted;URI:.a.test,excluded;DNS:b.test,excluded;email:x@a.test"},
     {FUZZ_INTERMEDIATE, "certificatePolicies", "1.2.3,2.5.29.32.0"},
     {FUZZ_INTERMEDIATE, "policyMappings", "1.2.3:1.2.4"},
-    {FUZZ_INTERMEDIATE, "policyConstraints", "requireExplicitPolicy:0,inhibitPolicyMapping:1"},
+    /* No policyConstraints, which OpenSSL 3.0 leaks once a mutation has broken the policies. */
     {FUZZ_INTERMEDIATE, "inhibitAnyPolicy", "1"},
     {FUZZ_ROOT, "basicConstraints", "critical,CA:TRUE"},
     {FUZZ_ROOT, "keyUsage", "keyCertSign,cRLSign"},

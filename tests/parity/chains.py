@@ -3,13 +3,12 @@
 import functools
 import hashlib
 import ipaddress
-import math
 import random
 import ssl
 import time
 
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 DAY_S = 86400
 
@@ -35,15 +34,16 @@ def oid(text):
 
 
 NULL, TRUE = der(5), der(1, b"\xff")
-UTF8, PRINTABLE = 0x0c, 0x13
+UTF8 = 0x0c
+REVOKED_SERIAL = 666
 SKI, KU, SAN, BC, NC, POLICIES, MAPPINGS, AKI, REQUIRE, EKU, INHIBIT = (
     f"2.5.29.{n}" for n in (14, 15, 17, 19, 30, 32, 33, 35, 36, 37, 54))
 SERVER, CLIENT, EMAIL, ANY_USAGE = "1.3.6.1.5.5.7.3.1", "1.3.6.1.5.5.7.3.2", "1.3.6.1.5.5.7.3.4", "2.5.29.37.0"
 POLICY, OTHER_POLICY, ANY_POLICY = "1.2.3.1", "1.2.3.2", "2.5.29.32.0"
 
 
-def distinguished(text, string_type=UTF8):
-    return seq(der(0x31, seq(oid("2.5.4.3"), der(string_type, text.encode()))))
+def distinguished(text):
+    return seq(der(0x31, seq(oid("2.5.4.3"), der(UTF8, text.encode()))))
 
 
 def general_name(text):
@@ -58,48 +58,25 @@ def general_name(text):
     return der({"EMAIL": 0x81, "DNS": 0x82, "URI": 0x86}[kind], value.encode())
 
 
-@rsa.RSAPrivateKey.register
-class HugeKey:
-    """RSA with about 10,240 bits. It has ten primes, because finding two takes minutes. It signs only with SHA-256."""
-
-    def __init__(self):
-        halves = [key_of("rsa2048", number).private_numbers() for number in range(5)]
-        self.primes = [prime for half in halves for prime in (half.p, half.q)]
-        self.modulus = math.prod(self.primes)
-
-    def public_key(self):
-        return rsa.RSAPublicNumbers(65537, self.modulus).public_key()
-
-    def sign(self, data, *_):
-        size = (self.modulus.bit_length() + 7) // 8
-        digest = seq(seq(oid("2.16.840.1.101.3.4.2.1"), NULL), der(4, hashlib.sha256(data).digest()))
-        padded = int.from_bytes(b"\1" + (b"\0" + digest).rjust(size - 2, b"\xff"), "big")
-        parts = (pow(padded, pow(65537, -1, p - 1), p) * (self.modulus // p) * pow(self.modulus // p, -1, p) for p in self.primes)
-        return (sum(parts) % self.modulus).to_bytes(size, "big")
-
-
 @functools.cache
 def key_of(kind, _number=0):
-    if kind == "huge":
-        return HugeKey()
     if kind.startswith("rsa"):
         return rsa.generate_private_key(65537, int(kind[3:]))
-    if kind.startswith("ed"):
-        return {"ed25519": ed25519.Ed25519PrivateKey, "ed448": ed448.Ed448PrivateKey}[kind].generate()
-    return ec.generate_private_key({"p256": ec.SECP256R1, "p384": ec.SECP384R1, "p521": ec.SECP521R1,
-                                    "k256": ec.SECP256K1}[kind]())
+    if kind == "ed25519":
+        return ed25519.Ed25519PrivateKey.generate()
+    return ec.generate_private_key({"p256": ec.SECP256R1, "p384": ec.SECP384R1, "p521": ec.SECP521R1}[kind]())
 
 
 def signer(key, digest):
     """The algorithm identifier, and the function that signs."""
-    if isinstance(key, (ed25519.Ed25519PrivateKey, ed448.Ed448PrivateKey)):
-        return seq(oid("1.3.101.112" if isinstance(key, ed25519.Ed25519PrivateKey) else "1.3.101.113")), key.sign
+    if isinstance(key, ed25519.Ed25519PrivateKey):
+        return seq(oid("1.3.101.112")), key.sign
     if isinstance(key, rsa.RSAPrivateKey) and digest.startswith("pss"):
         salt, sha256 = int(digest[3:]), seq(oid("2.16.840.1.101.3.4.2.1"), NULL)
         parameters = seq(der(0xa0, sha256), der(0xa1, seq(oid("1.2.840.113549.1.1.8"), sha256)), der(0xa2, integer(salt)))
         return (seq(oid("1.2.840.113549.1.1.10"), parameters),
                 lambda data: key.sign(data, padding.PSS(padding.MGF1(hashes.SHA256()), salt), hashes.SHA256()))
-    algorithm, for_rsa, for_ec = {"sha1": (hashes.SHA1, 5, "1"), "sha224": (hashes.SHA224, 14, "3.1"),
+    algorithm, for_rsa, for_ec = {"sha1": (hashes.SHA1, 5, "1"),
                                   "sha512": (hashes.SHA512, 13, "3.4")}.get(digest, (hashes.SHA256, 11, "3.2"))
     if isinstance(key, rsa.RSAPrivateKey):
         return seq(oid(f"1.2.840.113549.1.1.{for_rsa}"), NULL), lambda data: key.sign(data, padding.PKCS1v15(), algorithm())
@@ -116,9 +93,8 @@ class Cert:
     def __init__(self, name, number, parent=None, is_ca=True):
         self.name, self.number, self.parent = name, number, parent or self
         self.kind, self.digest, self.version, self.serial, self.days = "p256", "sha256", 3, number + 1, (-1, 30)
-        self.issuer_type, self.has_key_ids, self.keeps_extensions, self.fraction = UTF8, False, False, ""
+        self.has_key_ids = self.names_issuer_serial = self.keeps_extensions = self.is_forged = False
         self.extensions = {BC: (True, seq(TRUE))} if is_ca else {SAN: (False, seq(general_name("IP:127.0.0.1")))}
-        self.extra = []  # more extensions, which may repeat one
         self.edits = []  # functions that change the encoding of the signed part
 
     @property
@@ -130,21 +106,22 @@ class Cert:
         if self.has_key_ids:
             extensions.setdefault(SKI, (False, der(4, hashlib.sha1(public(self.key)).digest())))
             extensions.setdefault(AKI, (False, seq(der(0x80, hashlib.sha1(public(self.parent.key)).digest()))))
-        listed = [seq(oid(name), TRUE * is_critical, der(4, value))
-                  for name, (is_critical, value) in [*extensions.items(), *self.extra]]
+        if self.names_issuer_serial:
+            issuer = der(0xa1, general_name(f"DIR:{self.parent.parent.name}"))
+            extensions[AKI] = (False, seq(issuer, integer(self.parent.serial, 0x82)))
+        listed = [seq(oid(name), TRUE * is_critical, der(4, value)) for name, (is_critical, value) in extensions.items()]
         algorithm = signer(self.parent.key, self.digest)[0]
-        tag, form = (0x18, f"%Y%m%d%H%M%S{self.fraction}Z") if self.fraction else (0x17, "%y%m%d%H%M%SZ")
-        times = (time.strftime(form, time.gmtime(time.time() + days * DAY_S)) for days in self.days)
+        times = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(time.time() + days * DAY_S)) for days in self.days)
         has_extensions = listed and (self.version == 3 or self.keeps_extensions)
         body = seq(der(0xa0, integer(2)) if self.version == 3 else b"", integer(self.serial), algorithm,
-                   distinguished(self.parent.name, self.issuer_type), seq(*(der(tag, t.encode()) for t in times)),
+                   distinguished(self.parent.name), seq(*(der(0x17, t.encode()) for t in times)),
                    distinguished(self.name), public(self.key), der(0xa3, seq(*listed)) if has_extensions else b"")
         return functools.reduce(lambda encoding, edit: edit(encoding), self.edits, body)
 
     @functools.cached_property
     def pem(self):
         body, (algorithm, sign) = self.body(), signer(self.parent.key, self.digest)
-        return ssl.DER_cert_to_PEM_cert(seq(body, algorithm, der(3, b"\0", sign(body))))
+        return ssl.DER_cert_to_PEM_cert(seq(body, algorithm, der(3, b"\0", sign(body + b"x" * self.is_forged))))
 
 
 def assign(**attributes):
@@ -181,16 +158,17 @@ FOR_ALL = {
     "key-ids": assign(has_key_ids=True),
     "wrong-key-id": extension(AKI, seq(der(0x80, b"x" * 20))),
     "named-like-its-ca": lambda cert: setattr(cert, "name", cert.parent.name),
-    "printable-issuer": assign(issuer_type=PRINTABLE),
+    "issuer-and-serial": assign(names_issuer_serial=True),
+    "forged": assign(is_forged=True),
+    "revoked": assign(serial=REVOKED_SERIAL),
     "version-1": assign(version=1),
     "version-1-with-extensions": assign(version=1, keeps_extensions=True),
     "serial-0": assign(serial=0),
     "expired": assign(days=(-9, -2)),
     "future": assign(days=(2, 9)),
-    **{kind: assign(kind=kind) for kind in ("rsa2048", "rsa1024", "p384", "p521", "ed25519", "ed448")},
-    **{digest: assign(digest=digest) for digest in ("sha1", "sha224", "sha512")},
-    **{f"pss{salt}": lambda cert, salt=salt: (assign(digest=f"pss{salt}")(cert), assign(kind="rsa2048")(cert.parent))
-       for salt in (32, 64)},
+    **{kind: assign(kind=kind) for kind in ("rsa2048", "rsa1024", "p384", "p521", "ed25519")},
+    **{digest: assign(digest=digest) for digest in ("sha1", "sha512")},
+    "pss": lambda cert: (assign(digest="pss32")(cert), assign(kind="rsa2048")(cert.parent)),
     "encipherment-only": key_usage(0x30),
     "signature-only": key_usage(0x80),
     "cert-sign-only": key_usage(0x04),
@@ -200,10 +178,8 @@ FOR_ALL = {
     "both-usages": usages(SERVER, CLIENT),
     "any-usage": usages(ANY_USAGE),
     "email-usage": usages(EMAIL),
-    "gated-crypto": usages("2.16.840.1.113730.4.1"),
     "empty-usages": usages(),
     "netscape-server": extension("2.16.840.1.113730.1.1", der(3, b"\x06\x40")),
-    "critical-netscape": extension("2.16.840.1.113730.1.1", der(3, b"\x06\xc0"), True),
     "unknown": extension("1.2.3.4", NULL),
     "critical-unknown": extension("1.2.3.4", NULL, True),
     "no-basic-constraints": lambda cert: cert.extensions.pop(BC, None),
@@ -227,7 +203,6 @@ FOR_CAS = {
     "exclude-mailbox": constraints(exclude=["EMAIL:ops@example.test"]),
     "permit-uri": constraints(["URI:.example.test"]),
     "permit-directory": constraints(["DIR:elsewhere"], critical=False),
-    "critical-directory": constraints(["DIR:elsewhere"]),
 }
 FOR_LEAVES = {
     "no-names": lambda cert: cert.extensions.pop(SAN, None),
@@ -245,21 +220,11 @@ FOR_LEAVES = {
     "uri": alt_names(HERE, "URI:spiffe://a.example.test:443/etcd"),
     "other-uri": alt_names(HERE, "URI:https://user@other.test/"),
     "urn": alt_names(HERE, "URI:urn:example:etcd"),
-    "critical-directory-name": extension(SAN, seq(general_name("DIR:somebody")), True),
 }
-# etcd does not start with one of these among its CAs.
+# These are only for a leaf. etcd does not start with one among its CAs, and refuses one that is sent but not needed.
 UNPARSABLE = {
-    "k256": assign(kind="k256"),
-    "twice": lambda cert: cert.extra.extend([("1.2.3.5", (False, NULL))] * 2),
     "broken-key-usage": extension(KU, NULL),
-    "non-ascii-host": alt_names(HERE, "DNS:n\u00f6de.test"),
-    "short-address": extension(SAN, seq(general_name(HERE), der(0x87, b"\1\2\3"))),
-    "broken-uri": alt_names(HERE, "URI:https://a..test/"),
-    "empty-constraints": extension(NC, seq()),
     "broken-policies": extension(POLICIES, seq(seq(NULL))),
-    "fraction": assign(fraction=".5"),
-    "negative-serial": assign(serial=-5),
-    "critical-key-id": extension(SKI, der(4, b"x" * 20), True),
 }
 ODDITIES = {
     **FOR_ALL, **FOR_CAS, **FOR_LEAVES, **UNPARSABLE,
@@ -270,9 +235,12 @@ ODDITIES = {
     "inhibit-any-policy": extension(INHIBIT, integer(0)),
     "map-policy": extension(MAPPINGS, seq(seq(oid(POLICY), oid(OTHER_POLICY)))),
 }
-# Go 1.19, which Debian 12's etcd is built with, judges these differently than Go 1.26.
-CHANGED_IN_GO = {"negative-serial", "critical-key-id", "exclude-host", "named-ca", "final-dot", "require-policy-0",
-                 "require-policy-1", "require-policy-2", "inhibit-any-policy", "map-policy"}
+# The minor version from which Go judges these as it does today. Debian 12's etcd is built with Go 1.19.
+SINCE_GO = {**dict.fromkeys(("exclude-host", "named-ca", "final-dot"), 26),
+            **dict.fromkeys(("require-policy-0", "require-policy-1", "require-policy-2", "inhibit-any-policy", "map-policy"), 24)}
+# A chain with one of these is not ordinary, and may be refused although etcd accepts it.
+EXOTIC = {"rsa1024", "version-1-with-extensions", "empty-key-usage", "empty-usages", "odd-qualifier", "permit-directory",
+          "mapped-address"}
 # Oddities that matter only together.
 THEMES = [
     [name for name in ODDITIES if name not in UNPARSABLE],
@@ -280,6 +248,7 @@ THEMES = [
     [*FOR_CAS, *FOR_LEAVES, "exclude-host", "named-ca", "final-dot"],
     [*(name for name in ODDITIES if "policy" in name), "named-like-its-ca", "version-1-with-extensions", "odd-qualifier"],
     ["named-like-its-ca", "key-ids", "wrong-key-id", "pathlen-0", "pathlen-1", "expired", "client-only", "version-1"],
+    ["expired", "future", "forged", "revoked", "issuer-and-serial", "wrong-key-id", "named-like-its-ca", "both-usages"],
 ]
 
 
@@ -308,6 +277,14 @@ class Case:
     def has(self, oddities):
         return any(step.split()[0] in oddities for step in self.steps)
 
+    def has_self_issued_ca(self):
+        """One with the name of another CA, which has signed it."""
+        return any(ca.parent is not ca and ca.parent.name == ca.name for ca in {*self.sent, *self.trusted} - {self.leaf})
+
+    def is_ordinary(self):
+        has_old_anchor = any(ca.version == 1 and ca.parent is not ca for ca in self.trusted if ca is not self.leaf)
+        return not (self.has(EXOTIC) or self.has_self_issued_ca() or has_old_anchor)
+
     def add_twin(self, level, same_key, where, parent=None):
         """Another CA with the name of one in the line, as from a renewal, a new key or a cross-signature."""
         original = self.line[level]
@@ -333,6 +310,9 @@ def generate(seed, avoid=()):
     rng = random.Random(seed)
     case = Case(f"s{seed}", rng.choice((0, 0, 1, 1, 2)))
     theme = [name for name in rng.choice(THEMES) if name not in avoid]
+    if rng.random() < 0.4:
+        for cert in case.line:
+            case.apply("key-ids", cert)
     if rng.random() < 0.25:
         case.trusted = rng.sample(case.line, rng.randint(1, 2))
         case.steps.append(f"trusts {[case.line.index(cert) for cert in case.trusted]}")
@@ -343,14 +323,17 @@ def generate(seed, avoid=()):
     def add_oddity(cert):
         name = rng.choice(theme)
         is_misplaced = name in (FOR_CAS if cert is case.leaf else FOR_LEAVES)
-        if not is_misplaced and not (name in UNPARSABLE and cert in case.trusted):
+        if not is_misplaced and not (name in UNPARSABLE and (cert is not case.leaf or cert in case.trusted)):
             case.apply(name, cert)
-    for _ in range(rng.randint(1, 6)):
+    for _ in range(rng.randint(1, 5)):
         add_oddity(rng.choice(case.line))
     for _ in range(rng.choice((0, 0, 1, 2))):
         level = rng.randrange(1, len(case.line))
-        same_key = rng.random() < 0.6 and case.line[level].kind not in UNPARSABLE
-        twin = case.add_twin(level, same_key, rng.choice(("sent", "trusted")), rng.choice((None, *case.line[1:])))
+        same_key = rng.random() < 0.6
+        stranger = case.new_cert(f"{case.label} stranger", None)
+        parent = rng.choice((None, None, stranger, rng.choice(case.line[1:])))
+        twin = case.add_twin(level, same_key, rng.choice(("sent", "trusted")), parent)
+        twin.has_key_ids = case.line[level].has_key_ids
         if rng.random() < 0.5:
             add_oddity(twin)
     rng.shuffle(case.trusted)

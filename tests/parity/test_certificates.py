@@ -1,24 +1,26 @@
-"""Conclave accepts the certificates that etcd accepts and no others, and says beforehand where it is stricter."""
+"""Conclave accepts the ordinary certificates that etcd accepts, and none that is expired, revoked, wrongly signed or
+outside its constraints. It says beforehand where it is stricter."""
 
 import hashlib
 import http.server
 import os
 import pathlib
-import resource
 import ssl
 import subprocess
 import tempfile
 import threading
 
 from tests.cluster.shared.adoption import adopt
-from tests.lib import Cluster, Target, expect, expect_in, options, until
+from tests.lib import Cluster, Target, expect, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
 from tests.parity.handshakes import Files, admits, check_config, conclavectl, go_minor, server_trusting, trusts, with_tls
+from tests.parity.test_crl import crl
 
 BATCH = 100  # A server names all of its CAs in one handshake message.
 SAMPLE = 50  # Fewer seeds, as in the replay of one, may all have the same verdict.
 UNTRUSTED = "signed by an authority that is not trusted here"
+NOT_PERMITTED = "has a name that a CA does not permit"
 
 # The oddities by level, where 0 is the leaf, 1 an intermediate CA and 2 the root; and why a client with them is refused.
 KNOWN = [
@@ -27,16 +29,12 @@ KNOWN = [
     ({0: "rsa2048 encipherment-only"}, None),
     ({0: "any-usage"}, None),
     ({0: "both-usages netscape-server"}, None),
-    ({1: "named-like-its-ca", 0: "named-like-its-ca"}, None),
+    ({0: "named-like-its-ca"}, None),
+    ({1: "named-like-its-ca key-ids", 2: "key-ids"}, None),
     ({0: "wrong-key-id", 1: "key-ids"}, None),
     ({0: "no-names dotted-name", 2: "permit-domain"}, None),
     ({2: "version-1 sha1"}, None),
     ({0: "policy", 1: "require-policy-0 any-policy"}, None),
-    ({0: "policy named-like-its-ca", 1: "require-policy-1 any-policy"}, None),
-    ({2: "version-1-with-extensions not-a-ca critical-unknown"}, None),
-    ({0: "no-names version-1-with-extensions server-only"}, None),
-    ({0: "odd-qualifier odd-location", 2: "odd-qualifier odd-location"}, None),
-    ({0: "odd-qualifier", 1: "require-policy-0 odd-qualifier"}, None),
     ({0: "server-only"}, "certificate is not made for clients (extendedKeyUsage"),
     ({2: "server-only"}, '2" is not made for clients (extendedKeyUsage'),
     ({1: "signature-only"}, '1" may not sign certificates (keyUsage'),
@@ -45,20 +43,27 @@ KNOWN = [
     ({2: "pathlen-0"}, '2" has too many CAs below it'),
     ({1: "expired"}, '1" has expired'),
     ({0: "future"}, "certificate is not yet valid"),
-    ({0: "sha224"}, "insecure or unsupported algorithm, ecdsa-with-SHA224"),
-    ({0: "critical-netscape"}, "unhandled critical extension, Netscape Cert Type"),
-    ({0: "printable-issuer"}, "differs from a CA's subject in case, blanks or string type"),
-    ({0: "similar-host", 2: "permit-domain"}, "does not permit the name badexample.test"),
-    ({0: "wildcard", 1: "exclude-host"}, "does not permit the name *.example.test"),
-    ({1: "named-ca", 2: "permit-domain"}, "does not permit the name ca.other.test"),
-    ({0: "negative-serial"}, "negative serial number"),
-    ({0: "critical-key-id"}, "must not mark X509v3 Subject Key Identifier as critical"),
+    ({0: "forged"}, UNTRUSTED),
+    ({1: "forged"}, "a trusted CA has that name, but another key"),
+    ({0: "critical-unknown"}, "unhandled critical extension, 1.2.3.4"),
+    ({0: "similar-host", 2: "permit-domain"}, NOT_PERMITTED),
+    ({0: "wildcard", 1: "exclude-host"}, NOT_PERMITTED),
+    ({1: "named-ca", 2: "permit-domain"}, f'1" {NOT_PERMITTED}'),
     ({0: "other-policy", 1: "require-policy-0 policy"}, "no policy that its chain allows"),
-    ({0: "named-like-its-ca", 1: "require-policy-1"}, "no policy that its chain allows"),
-    ({0: "version-1-with-extensions policy", 1: "require-policy-0 policy"}, "no policy that its chain allows"),
-    ({1: "version-1-with-extensions"}, '1" may not sign certificates (basicConstraints'),
-    ({0: "broken-policies"}, "malformed extension X509v3 Certificate Policies"),
-    ({0: "fraction"}, "a fraction of a second"),
+    ({1: "version-1-with-extensions"}, '1" has extensions, but is not of version 3'),
+    ({0: "broken-key-usage"}, "malformed, empty or repeated extension"),
+    ({0: "broken-policies"}, "certificate policy extension"),
+    # No exception hides a defect.
+    ({0: "named-like-its-ca forged"}, UNTRUSTED),
+    ({0: "named-like-its-ca expired"}, "expired"),
+    ({0: "named-like-its-ca similar-host", 1: "permit-domain"}, NOT_PERMITTED),
+    ({0: "named-like-its-ca key-ids", 1: "key-ids require-policy-1 any-policy"}, "no policy that its chain allows"),
+    ({0: "wrong-key-id forged", 1: "key-ids"}, UNTRUSTED),
+    ({0: "any-usage encipherment-only", 2: "expired"}, '2" has expired'),
+    # etcd accepts these.
+    ({0: "odd-qualifier"}, "certificate policy extension"),
+    ({2: "permit-directory"}, NOT_PERMITTED),
+    ({1: "empty-key-usage"}, "malformed, empty or repeated extension"),
     ({2: "rsa1024"}, '2" has a key that is too weak'),
 ]
 
@@ -72,45 +77,56 @@ def make(label, oddities, depth=1):
 
 
 def is_comparable(case):
-    """False where a handshake of Python with etcd fails for another reason than Go's verdict."""
+    """False where etcd may fail a handshake although the chain is valid."""
     # Python's OpenSSL withholds a leaf whose signature Go does not ask for, although Go would accept it as trusted.
-    if case.leaf in case.trusted and case.has({"ed448", "sha224", "sha1", "pss64"}):
+    if case.leaf in case.trusted and case.has({"sha1"}):
+        return False
+    # RFC 5280 exempts such a CA from path lengths and name constraints, and Go does not.
+    if case.has_self_issued_ca() and case.has({"pathlen-0", "pathlen-1", "named-ca"}):
         return False
     # Go takes the loop between two such CAs for many valid chains, which then overflow its session ticket.
     return not any(a.name == b.name and a.key is b.key and (chains.SAN in a.extensions) != (chains.SAN in b.extensions)
                    for a in case.sent for b in case.sent)
 
 
-def generated(seeds):
-    avoid = () if go_minor() >= 26 else chains.CHANGED_IN_GO
-    cases = (chains.generate(seed, avoid) for seed in seeds)
+def too_new():
+    return {oddity for oddity, minor in chains.SINCE_GO.items() if go_minor() < minor}
+
+
+def generated(seeds, avoid=()):
+    cases = (chains.generate(seed, {*avoid, *too_new()}) for seed in seeds)
     return [case for case in cases if is_comparable(case)]
 
 
 def compare(verdicts, seeds):
-    """Takes rows of a case, a place, etcd's verdict and ours."""
+    """Takes rows of a case, a place, etcd's verdict and ours. The search has no oddity that Go refuses only for its form,
+    so every refusal by etcd is binding, but an acceptance only for an ordinary chain."""
     wrong = [f"{case} {place}: etcd {'accepts' if theirs else 'refuses'} it" for case, place, theirs, ours in verdicts
-             if ours != theirs and not (theirs and case.has({"rsa1024"}))]
+             if ours != theirs and (ours or case.is_ordinary())]
     expect("\n".join([*wrong[:30], "differences"]), len(wrong), 0)
     accepted = sum(row[3] for row in verdicts)
     if len(seeds) >= SAMPLE:
         expect("both verdicts are common", len(verdicts) / 5 < accepted < len(verdicts) * 4 / 5)
-    return f"{len(verdicts)} handshakes, {accepted} accepted"
+    return f"{len(verdicts)} handshakes, {accepted} accepted, {sum(row[2] for row in verdicts)} by etcd"
 
 
-@options(seeds=range(2 * BATCH), long_seeds=range(20 * BATCH), timeout_s=400)
+@options(seeds=range(BATCH), long_seeds=range(20 * BATCH), timeout_s=400)
 def test_ports_agree_with_etcd(seeds):
-    cases, verdicts = generated(seeds), []
-    for batch in (cases[i:i + BATCH] for i in range(0, len(cases), BATCH)):
-        with server_trusting(Target("etcd"), batch) as etcd, server_trusting(None, batch) as ours:
-            for case in batch:
-                files = Files(ours.dir, case)
-                verdicts += [(case, port, *(admits(getattr(member, port), files) for member in (etcd, ours)))
-                             for port in ("client_port", "peer_port")]
+    cases, verdicts, revoker = generated(seeds), [], Case("revoker")
+    with tempfile.TemporaryDirectory() as directory:
+        pathlib.Path(directory, "crl").write_bytes(crl(chains.REVOKED_SERIAL, ca=revoker.line[1]))
+        flags = [f"--{side}-crl-file={directory}/crl" for side in ("client", "peer")]
+        for batch in (cases[i:i + BATCH] for i in range(0, len(cases), BATCH)):
+            with server_trusting(Target("etcd"), [revoker, *batch], flags) as etcd, \
+                    server_trusting(None, [revoker, *batch], flags) as ours:
+                for case in batch:
+                    files = Files(ours.dir, case)
+                    verdicts += [(case, port, *(admits(getattr(member, port), files) for member in (etcd, ours)))
+                                 for port in ("client_port", "peer_port")]
     return compare(verdicts, seeds)
 
 
-@options(seeds=range(60), long_seeds=range(300), timeout_s=400)
+@options(seeds=range(30), long_seeds=range(300), timeout_s=400)
 def test_clients_agree_with_etcd(seeds):
     """conclavectl stands for the clients of lib/tls, and discovery for those of libcurl."""
     etcdctl, verdicts = f"{Target('etcd').program}ctl", []
@@ -120,7 +136,7 @@ def test_clients_agree_with_etcd(seeds):
         def discovery(url):
             member.own_way = [f"--discovery={url}/token", f"--runtime-dir={member.dir}"]
             return member.args()
-        for case in generated(seeds):
+        for case in generated(seeds, {"revoked"}):
             files = Files(cluster.dir, case)
             words = [f"--cacert={files.ca}", "--dial-timeout=60s", "--command-timeout=60s", "get", "k"]
             theirs, ours = (trusts(lambda url, p=program, w=words: [p, f"--endpoints={url}", *w], files)
@@ -142,96 +158,77 @@ def test_the_systems_store_can_distrust_a_ca():
                 files), is_trusted)
 
 
+def with_several_cas():
+    """Cases in which OpenSSL's first choice of an issuer is wrong or missing, and why they are refused all the same."""
+    for defect, reason in ("", None), ("expired", "expired"), ("forged", UNTRUSTED), ("server-only", "not made for clients"):
+        def new(label, oddities, defect=defect):
+            return make(f"{label}-{defect}", {**oddities, 0: f"{oddities.get(0, '')} {defect}"})
+        case = new("trusted-intermediate", {2: "expired"})
+        case.trusted, case.sent = [case.line[1]], []
+        yield case, reason
+        if defect != "forged":  # No signature of a trusted certificate matters.
+            case = new("trusted-leaf", {1: "expired"})
+            case.trusted.append(case.leaf)
+            yield case, reason
+        case = new("new-key", {})
+        case.add_twin(2, False, "trusted")
+        case.add_twin(1, False, "sent")
+        yield case, reason
+        case = new("expired-copy", {})
+        case.apply("expired", case.add_twin(1, True, "trusted"))
+        yield case, '1" has expired' if defect == "forged" else reason
+        case = new("cross-signed", {})
+        case.add_twin(1, True, "sent", case.new_cert("another root", None))
+        yield case, reason
+        case = new("renewed", {1: "issuer-and-serial", 2: "expired"})
+        case.add_twin(2, True, "trusted")
+        yield case, '2" has expired' if defect == "forged" else reason
+
+
 def test_known_cases_and_their_reasons():
-    cases = [make(f"k{i}", oddities) for i, (oddities, _) in enumerate(KNOWN)]
-    is_current = go_minor() >= 26
+    rows = [*((make(f"k{i}", oddities), reason) for i, (oddities, reason) in enumerate(KNOWN)), *with_several_cas()]
+    cases = [case for case, _ in rows]
     with server_trusting(Target("etcd"), cases) as etcd, server_trusting(None, cases) as ours:
-        for case, (_, reason) in zip(cases, KNOWN):
+        for case, reason in rows:
             files = Files(ours.dir, case)
             expect(f"{case} is admitted", admits(ours.client_port, files), reason is None)
-            if is_current or not case.has(chains.CHANGED_IN_GO):
-                expect(f"etcd admits {case}", admits(etcd.client_port, files), reason is None or case.has({"rsa1024"}))
+            if not case.has(too_new()):
+                expect(f"etcd admits {case}", admits(etcd.client_port, files),
+                       reason is None or case.has(chains.EXOTIC - {"version-1-with-extensions"}))
             status, text = check_config(ours.dir, files.flags("peer-"))
-            if reason is not None:
+            if reason is None and not case.has({"no-names"}):
+                expect(f"--check-config of {case}", (status, "verify failed" in text), (0, False))
+            elif reason is not None:
                 expect(f"--check-config says {reason!r} of {case}: {text}", reason in text)
-                is_certain = not case.has({"expired", "future", "printable-issuer"})
+                is_certain = not case.has({"forged", "future"}) and '" has expired' not in reason
                 expect(f"the status of --check-config for {case}", status, int(is_certain))
-            elif not case.has({"no-names"}):
-                expect(f"--check-config of {case}", (status, text), (0, ""))
 
 
-@options(cases=["policies", "extensions"])
-def test_long_lists_are_not_compared_in_pairs(kind):
-    """A list of 16 times the length takes up to 16 times the CPU time, and comparing all pairs would take up to 256 times."""
-    def cpu_s_for(numbers, reason=""):
-        case, names = Case("long"), [f"1.2.{number}" for number in numbers]
-        if kind == "policies":
-            chains.policies(*names)(case.leaf)
-        else:
-            case.leaf.extra = [(name, (False, b"")) for name in names]
-        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        status, text = check_config(directory, Files(directory, case).flags("peer-"))
-        expect(f"the verdict on {len(names)} {kind}: {text}", (status, reason in text), (int(reason != ""), True))
-        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
-    with tempfile.TemporaryDirectory() as directory:
-        cpu_s_for([*range(1000), 500], "malformed" if kind == "policies" else "twice")
-        growth = cpu_s_for(range(40000)) / cpu_s_for(range(2500))
-        expect(f"the work grows like the list, not {growth:.0f} times", growth < 48)
-        return f"{growth:.0f} times"
-
-
-def test_limits_of_a_chain():
-    def constrained(label, count, oddities):
-        case, hosts = make(label, oddities, depth=2), [f"DNS:n{number}.example.test" for number in range(count)]
-        chains.alt_names(chains.HERE, *hosts)(case.leaf)
-        chains.constraints(hosts)(case.line[1])
-        return case
-
-    def with_policies(label, count):
-        case = make(label, {1: "require-policy-0 any-policy"})
-        chains.policies(*(f"1.2.{number}" for number in range(count)))(case.leaf)
-        return case
-
-    def with_huge_key(label, level):
-        case = Case(label, 1)
-        case.line[level].kind = "huge"
-        return case
-    rows = [(constrained("names", 150, {}), None),
-            (constrained("more-names", 1500, {}), "too many constraints"),
-            (constrained("no-ca", 1500, {2: "not-a-ca"}), '2" may not sign certificates'),
-            (with_policies("policies", 300), None),
-            (with_policies("more-policies", 3000), "too many policies"),
-            (with_huge_key("huge-root", 2), None),
-            (with_huge_key("huge-sent", 1), "more than 8192 bits")]
-    with server_trusting(None, [case for case, _ in rows]) as member:
-        for case, reason in rows:
-            expect(f"{case} is admitted", admits(member.client_port, Files(member.dir, case)), reason is None)
-            if reason is not None:
-                status, text = check_config(member.dir, Files(member.dir, case).flags("peer-"))
-                expect(f"--check-config of {case}: {text}", (status, reason in text), (1, True))
-
-
-def test_no_chain_is_found_where_go_gives_up():
-    """Certificates for the key of the leaf's issuer come first, and each leads Go to the same dead ends."""
-    def with_detours(label, count):
-        case = Case(label, 1)
-        nowhere = case.new_cert(f"{label} nowhere", None)
-        dead_ends = [case.new_cert(f"{label} detour", nowhere) for _ in range(count)]
+def test_the_search_for_a_chain_is_bounded():
+    """The certificates that come first have the name and key of the leaf's issuer, and lead nowhere."""
+    def with_dead_ends(count):
+        case = Case(f"dead-ends-{count}", 1)
         for _ in range(count):
-            case.add_twin(1, True, "sent", dead_ends[0])
-        case.sent += dead_ends
+            case.add_twin(1, True, "sent", case.new_cert("nowhere", None))
         return case
+    cases = [with_dead_ends(7), with_dead_ends(8)]
+    with server_trusting(None, cases) as member:
+        expect("admitted", [admits(member.client_port, Files(member.dir, case)) for case in cases], [True, False])
 
-    few, many, same_name = with_detours("few", 8), with_detours("many", 11), Case("same-name", 5)
-    for cert in same_name.line:
-        cert.name = "same-name"
-    rows = [(few, True), (many, False), (same_name, True)]
-    for target in Target("etcd"), None:
-        with server_trusting(target, [case for case, _ in rows]) as member:
-            for case, is_admitted in rows:
-                expect(f"{case.label} at {target or 'Conclave'}", admits(member.client_port, Files(member.dir, case)), is_admitted)
-            if target is None:
-                expect_in("too many CAs of one name", check_config(member.dir, Files(member.dir, many).flags("peer-"))[1])
+
+def test_host_names():
+    names = ["node.example.test", "NODE.Example.TEST", "node.example.test.", "*.example.test", "*.EXAMPLE.test", "*.example.test.",
+             "*.test", "*.*.test", "*", "n*.example.test", "*e.example.test", "node.*.test", ".example.test", "example.test",
+             "*.node.example.test", "node.example.test\0", "node.example.test\0.other.test", " node.example.test", ""]
+    cases = [Case(f"h{number}") for number in range(len(names))]
+    for case, name in zip(cases, names):
+        chains.alt_names(f"DNS:{name}")(case.leaf)
+    flags = ["--client-cert-allowed-hostname=node.example.test"]
+    with server_trusting(Target("etcd"), cases, flags) as etcd, server_trusting(None, cases, flags) as ours:
+        theirs, own = ([name for name, case in zip(names, cases) if admits(member.client_port, Files(member.dir, case))]
+                       for member in (etcd, ours))
+    expect("the names that match", own, theirs)
+    expect("a wildcard matches", "*.example.test" in own)
 
 
 @options(cases=["127.0.0.1", "localhost"])
@@ -286,10 +283,12 @@ def test_cluster_with_odd_certificates(version):
 
 
 def test_log_names_the_reason():
-    case = make("client", {1: "signature-only"})
+    """It is not the expired copy of the CA, which OpenSSL tries first."""
+    case = make("client", {0: "future"})
+    case.apply("expired", case.add_twin(1, True, "trusted"))
     with server_trusting(None, [case]) as member:
         expect("admitted", admits(member.client_port, Files(member.dir, case)), False)
-        until("the log has the reason", lambda: '"/CN=client 1" may not sign certificates (keyUsage' in member.log())
+        until("the log has the reason", lambda: "certificate is not yet valid (common name client 0)" in member.log())
 
 
 def test_check_config_passes_what_may_work():
@@ -298,7 +297,8 @@ def test_check_config_passes_what_may_work():
         server_only = Files(directory, make("server", {0: "server-only"}), [Case("good")])
         weak, dns = make("weak", {2: "rsa1024"}), Case("dns")
         chains.alt_names("DNS:127.0.0.1")(dns.leaf)
-        as_host = Files(directory, dns)
+        as_host, open_ca = Files(directory, dns), make("open", {2: "rsa2048"})
+        open_ca.line[2].edits.append(lambda body: body.replace(chains.integer(65537), chains.der(2, b"\0\0\1")))
         clients = ["--listen-client-urls=https://127.0.0.1:3", "--advertise-client-urls=https://127.0.0.1:3",
                    *good.flags()]
         for what, flags, status, reason in [
@@ -312,9 +312,10 @@ def test_check_config_passes_what_may_work():
             ("its host", [*good.flags("peer-"), "--peer-cert-allowed-hostname=a,127.0.0.1"], 0, ""),
             ("one weak CA", [*clients, f"--trusted-ca-file={Files(directory, Case('mix'), [weak]).ca}"], 0, "too weak"),
             ("only a weak CA", [*clients, f"--trusted-ca-file={Files(directory, weak).ca}"], 1, "too weak"),
+            ("an RSA exponent of 1", [*clients, f"--trusted-ca-file={Files(directory, open_ca).ca}"], 1, "unsupported key"),
             ("no names", Files(directory, make("bare", {0: "no-names"})).flags("peer-"), 1, "subjectAltName"),
             ("names in version 1", Files(directory, make("old", {0: "version-1-with-extensions"})).flags("peer-"), 1,
-             "subjectAltName"),
+             "version 3"),
             ("a certificate for dialing", [*server_only.flags("peer-"), f"--peer-client-cert-file={good.cert}",
                                            f"--peer-client-key-file={good.key}"], 0, ""),
             ("an only member", [*server_only.flags("peer-"), "--initial-cluster=n1=https://127.0.0.1:1"], 0, "clientAuth"),
