@@ -35,7 +35,8 @@ def test_sets_name_tests_and_cover_all_sources():
     tests, sets = discover(TESTS), selection.read_sets()
     expect("names that choose no test", [name for names in sets.values() for name in names if not selection.by_name(tests, name)], [])
     expect("folders that do not exist", [key for key in sets if "/" in key and not (TOP / key).exists()], [])
-    expect("entries of ON_DISK that match no test", [start for start in storage.ON_DISK if not any(test.name.startswith(start) for test in tests)], [])
+    expect("entries of ON_DISK that match no test",
+           [start for start in storage.ON_DISK if not any(test.name.startswith(start) for test in tests)], [])
     folders = {path.parent.relative_to(TOP) for top in TOP.iterdir() if not top.name.startswith(("build", ".", "tests"))
                for path in top.rglob("*") if path.suffix in (".c", ".js")}
     expect("source folders without a line", sorted(str(folder) for folder in folders

@@ -55,7 +55,7 @@ def stated(test: Test) -> set[str]:
 
 
 def _of_file(file: str, tests: list[Test]) -> Iterator[str]:
-    named = [max(stated(test), key=ALL.index, default=None) for test in tests]
+    named = [max(stated(test), key=ALL.index, default="") for test in tests]
     limit = 0 if "usual" in named else limits().get(file.rpartition("/")[0])
     taken: set[object] = set()
     for test, rank in zip(tests, named, strict=True):
