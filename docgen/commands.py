@@ -1,10 +1,11 @@
-"""Makes docs/commands.md from the help of the installed programs.
+"""Makes docs/reference/commands.md from the help of the installed programs.
 
 It runs nothing but --help, and finds the commands in the help itself. The programs imitate the
 help pages of several tools, so there is a pattern for each form of a flag. A flag or a list of
 commands that matches none is an error, because skipping it would leave a gap that nobody sees.
 """
 
+import collections
 import dataclasses
 import re
 import subprocess
@@ -18,38 +19,36 @@ CONCLAVE_FLAG = re.compile(r" +(?:-(?P<letter>\w), )?--(?P<name>[\w-]+)"
 # '-w, --write-out="simple"<tab>text' and "--prefix[=false]<tab>text"
 V3_FLAG = re.compile(r" +(?:-(?P<letter>\w), )?--(?P<name>[\w-]+)(?:\[=(?P<switch>\w+)\]|=(?P<value>\S*))"
                      r"\t+(?P<text>\S.*)")
-# "--output simple, -o simple  text" and "-p  text"
-V2_FLAG = re.compile(r" +(?P<names>-\S+(?: \w+)?(?:, -\S+(?: \w+)?)*)  +(?P<text>\S.*)")
 DEFAULT = re.compile(r"(.*) \(default:? (\S+)\)")
+
+IGNORED = "no effect; accepted for etcd compatibility"
 
 PAGE = """\
 # Commands
 
-This page lists every command of `conclave` and `conclavectl`, with all of its flags. `make docs` generates it from the
-programs' `--help`, which also has a longer description of many commands.
-
-A flag is shown with its default value, as in `--timeout=2m`. A flag without a default is shown with a placeholder in
-capitals, as in `--name=VALUE`. A flag that is shown without a value is a switch, which is off unless its description says
-otherwise.
-
-- [conclave](#conclave) sets up and administers the host on which it runs.
-- [conclavectl](#conclavectl) is the client. It has the commands of `etcdctl`, and some more.
-- [conclavectl for the v2 API](#conclavectl-for-the-v2-api) has the commands of `etcdctl` for the older API.
+This page is generated from the programs' `--help`, which has a longer description of many commands. A flag is shown with its
+default, or with a placeholder in capitals. A flag without a value is a switch.
 
 ## conclave
 
-Without a command, `conclave` runs a member or a proxy. Its flags are then the [settings](configuration.md).
+Without a command, `conclave` runs a member or a proxy, and its flags are the [settings](settings.md).
 
-`conclave restore` has two forms. The second form applies on a host without managed certificates, or if you pass
-`--config-file`. In the [pods of the Helm chart](kubernetes.md), only `status`, `doctor`, `backup`, `rescue` and
-`reset-password` are available.
+A command exits with 0 on success, 1 after a failure, and 2 for an invalid command line. `status` and `doctor` instead exit
+with [their verdict](../monitoring/README.md), or with 3 if you may not read this host's files.
+
+With `-w json`, standard output has one object, which is either the result or `{{"error": TEXT}}`. The results of `init`,
+`restore` and `rescue` have two tokens for one member each in `member_tokens`, the first of them also in `member_token`, and
+one for application hosts in `proxy_token`. `join` also reads its token from the variable `CONCLAVE_JOIN_TOKEN`. The result of
+`adopt` has `waiting_for`, and a `state` of `planned`, `waiting`, `adopted`, `undone`, `abandoned` or `not-adopted`. The result
+of `clean` lists `items`, with `path`, `bytes`, `time`, `description`, `only_copy`, `in_use` and `deleted`.
+
+The second form of `restore` applies on a host without managed certificates, or if you give `--config-file`.
 
 {conclave}
 
 ## conclavectl
 
-The manual page, `man conclavectl`, describes the environment variables and the exit statuses. These flags apply to every
-command:
+[Details of conclavectl](conclavectl.md) has the exit statuses and the formats. These flags apply to every command:
 
 {v3_flags}
 
@@ -57,10 +56,7 @@ command:
 
 ## conclavectl for the v2 API
 
-Set the environment variable `ETCDCTL_API=2` to use these commands. The following flags apply to every command, and you must
-put them before the name of the command:
-
-{v2_flags}
+Set `ETCDCTL_API=2` to use these commands, which are those of etcdctl for the v2 API:
 
 {v2}"""
 
@@ -82,7 +78,6 @@ class Flag:
 
 @dataclasses.dataclass(frozen=True)
 class Command:
-    name: str  # "lease grant"
     usage: str
     summary: str
     flags: list[Flag]
@@ -116,11 +111,10 @@ def section(page: str, title: str) -> list[str]:
     return lines
 
 
-def command_of(words: list[str], usage: str, summary: str, flags: list[Flag]) -> Command:
+def command_of(usage: str, summary: str, flags: list[Flag]) -> Command:
     usage = re.sub(r"\[(flags|options|command options)\]| \(.*\)", "", usage)
     summary = summary[0].upper() + summary[1:].rstrip(".") + "."
-    return Command(" ".join(words[1:]), " ".join(usage.split()), " ".join(summary.split()),
-                   [flag for flag in flags if flag.name != "--help"])
+    return Command(" ".join(usage.split()), " ".join(summary.split()), [flag for flag in flags if flag.name != "--help"])
 
 
 def conclave_flag(line: str) -> Flag:
@@ -146,7 +140,7 @@ def conclave_commands(prefix: str, words: list[str]) -> Iterator[Command]:
     else:
         found = match(r"(?P<summary>.+)\n\nUsage:\n  (?P<usage>conclave .*)", page)
     lines = section(page, "Flags") or [line for line in page.splitlines() if line.startswith(" ")]
-    yield command_of(words, found["usage"], found["summary"], [conclave_flag(line) for line in lines])
+    yield command_of(found["usage"].removeprefix("conclave "), found["summary"], [conclave_flag(line) for line in lines])
     # A command with a second form points to the help of that form.
     for flag, value in re.findall(rf"see {' '.join(words)} (--[\w-]+) ([A-Z]+) --help", page):
         yield from conclave_commands(prefix, [*words, flag, value])
@@ -169,63 +163,56 @@ def v3_flag(line: str) -> Flag:
     return Flag("--" + found["name"], value, found["text"], found["letter"] or "")
 
 
-def v2_flag(line: str) -> Flag:
-    found = match(V2_FLAG, line)
-    (name, *placeholder), *others = (spelling.split() for spelling in found["names"].split(", "))
-    default = DEFAULT.fullmatch(found["text"])
-    value = default[2].strip('"') if default else "VALUE" if placeholder else ""
-    text = default[1] if default else found["text"]
-    return Flag(name, value, text, next((other[0][1] for other in others if len(other[0]) == 2), ""))
+def v3_options(page: str, title: str) -> list[Flag]:
+    return [flag for flag in map(v3_flag, section(page, title)) if flag.name != "--help"]
 
 
-def ctl_flags(page: str, title: str, api: str) -> list[Flag]:
-    flags = [(v2_flag if api == "2" else v3_flag)(line) for line in section(page, title)]
-    return [flag for flag in flags if flag.name != "--help"]
-
-
-def ctl_commands(prefix: str, words: list[str], api: str, common: list[Flag]) -> Iterator[Command]:
-    page = read_help(prefix, words, api)
+def v3_commands(prefix: str, words: list[str], common: list[Flag]) -> Iterator[Command]:
+    page = read_help(prefix, words)
     if children := section(page, "COMMANDS"):
         for line in children:
-            child = match(r"\s+(?P<name>[a-z-]+(?: [a-z-]+)*)(?P<alias>, h)?(?:\t|  )", line)
-            if child["alias"]:  # The help command of the v2 API has no help of its own.
-                yield Command("help", "help [command]", "Show the help of a command.", [])
-            else:
-                yield from ctl_commands(prefix, [*words, *child["name"].split()], api, common)
+            yield from v3_commands(prefix, [*words, *match(r"\s+([a-z-]+(?: [a-z-]+)*)(?:\t|  )", line)[1].split()], common)
         return
     found = match(r"NAME:\n.*? - (.+)\n\nUSAGE:\n\s+conclavectl (.+)", page)
     # The flags of a command's group, such as --cluster of endpoint, are among its global options.
-    inherited = [flag for flag in ctl_flags(page, "GLOBAL OPTIONS", api) if flag not in common]
-    yield command_of(words, found[2], found[1], ctl_flags(page, "OPTIONS", api) + inherited)
+    inherited = [flag for flag in v3_options(page, "GLOBAL OPTIONS") if flag not in common]
+    yield command_of(found[2], found[1], v3_options(page, "OPTIONS") + inherited)
 
 
-def describe(flags: Sequence[Flag]) -> str:
-    """An indented block with one flag a line."""
-    lefts = [(f"-{flag.letter}, " if flag.letter else "") + flag.spelling() for flag in flags]
-    width = max(map(len, lefts))
-    return "\n".join(wrap(flag.text, f"    {left:{width}}  ") for left, flag in zip(lefts, flags))
+def describe(flags: Sequence[Flag], indent: str = "") -> str:
+    return "\n".join(wrap(f"`{f'-{flag.letter}, ' if flag.letter else ''}{flag.spelling()}`: {escape(flag.text)}", indent + "- ")
+                     for flag in flags)
 
 
-def entries(commands: Sequence[Command], program: str, suffix: str = "") -> str:
-    """`program` precedes each usage that does not name the program itself."""
-    parts = []
+def listed(title: str, flags: Sequence[Flag]) -> str:
+    return f" {title} " + ", ".join(f"`{flag.spelling()}`" for flag in flags) + "." if flags else ""
+
+
+def entries(commands: Sequence[Command]) -> str:
+    """A flag that several commands describe in the same words is described once."""
+    uses = collections.Counter((flag.name, flag.text) for command in commands for flag in command.flags if flag.text != IGNORED)
+    shared: dict[str, Flag] = {}
+    items = []
     for command in commands:
-        parts += [f"### {program or 'conclave'} {command.name}{suffix}", wrap(escape(command.summary)),
-                  "    " + f"{program} {command.usage}".strip()]
-        if command.flags:
-            parts += ["Flags:", describe(command.flags)]
-    return "\n\n".join(parts)
+        own, common = [], []
+        for flag in command.flags:
+            if uses[flag.name, flag.text] > 1 and shared.setdefault(flag.name, flag).text == flag.text:
+                common.append(flag)
+            elif flag.text != IGNORED:
+                own.append(flag)
+        ignored = [dataclasses.replace(flag, value="") for flag in command.flags if flag.text == IGNORED]
+        text = escape(command.summary) + listed("Takes", common) + listed("Ignores", ignored)
+        items += [wrap(f"**`{command.usage}`**: {text}", "- "), describe(own, "  ")]
+    once = [dataclasses.replace(shared[name], value="") for name in sorted(shared)]
+    return "Several commands take these flags:\n\n" + describe(once) + "\n\nThe commands are:\n\n" + "\n".join(filter(None, items))
 
 
 def make_page(prefix: str) -> str:
     conclave = [command for name in conclave_names(prefix) for command in conclave_commands(prefix, ["conclave", name])]
-    v3_flags = ctl_flags(read_help(prefix, ["conclavectl"]), "OPTIONS", "3")
-    v2_flags = ctl_flags(read_help(prefix, ["conclavectl"], "2"), "GLOBAL OPTIONS", "2")
-    if not (v3_flags and v2_flags):
-        raise HelpError("found no global flags")
-    return PAGE.format(
-        conclave=entries(conclave, ""),
-        v3_flags=describe(v3_flags),
-        v3=entries(list(ctl_commands(prefix, ["conclavectl"], "3", v3_flags)), "conclavectl"),
-        v2_flags=describe(v2_flags),
-        v2=entries(list(ctl_commands(prefix, ["conclavectl"], "2", v2_flags)), "conclavectl", " (v2)"))
+    v3_flags = v3_options(read_help(prefix, ["conclavectl"]), "OPTIONS")
+    v2 = [match(r"\s+([a-z-]+)", line)[1] for line in section(read_help(prefix, ["conclavectl"], "2"), "COMMANDS")]
+    if not (v3_flags and v2):
+        raise HelpError("found no global flags, or no v2 commands")
+    return PAGE.format(conclave=entries(conclave), v3_flags=describe(v3_flags),
+                       v3=entries(list(v3_commands(prefix, ["conclavectl"], v3_flags))),
+                       v2=wrap(", ".join(f"`{name}`" for name in v2) + "."))

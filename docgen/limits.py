@@ -3,50 +3,40 @@
 from docgen import figures, markdown, source
 
 PAGE = """\
-# Table of limits
+# Limits
 
-This page lists every limit that a client can reach. `make docs` generates it from `lib/server/limits.c`.
-[Limits and sizing](../limits.md) explains how to plan a cluster that stays within them.
-
-When a limit takes effect, the process counts the event in a metric, with the name of the limit as the label `limit`. It also
-logs a warning, at most once per second for each limit. The warning names the limit and, if it is known, the client:
+This page is generated from the table of limits that a client can reach. When one takes effect, the process logs a warning with
+its name, and counts it in a metric under the label `limit`:
 
     refused a request: its headers exceed 65536 bytes (limit header-bytes, client 10.0.0.7:41822)
 
-Each limit applies to one process. Where a table names a [setting](../configuration.md), the default follows in parentheses.
-The other values are fixed. In the last column, N stands for a number.
-
-The full text of the error `too many requests` is `etcdserver: too many requests`. As in etcd, its gRPC code is `Unknown`,
-which etcd's Go client reports as `ResourceExhausted`. A write that gets this error or `REFUSED_STREAM` has not been applied,
-so the client can safely send it again.
+Each limit applies to one process. Where a [setting](settings.md) is named, its default follows in parentheses. The other values
+are fixed. A write that gets `etcdserver: too many requests` or `REFUSED_STREAM` has not been applied, and can be sent again.
 
 ## Connections, requests and responses
 
-gatewayd, which serves the clients of a member, and proxies enforce these limits. They count them in
-`conclave_limit_hits_total`.
+Members and proxies count these in `conclave_limit_hits_total`.
 
 {LIMIT_SCOPE_SERVER}
 
 ## The keyspace, leases and logins
 
-stored, which holds the keyspace of a member, enforces these limits. It counts them in `conclave_stored_limit_hits_total`.
+Members count these in `conclave_stored_limit_hits_total`.
 
 {LIMIT_SCOPE_STORED}
 
 ## Replication
 
-raftd, which replicates the writes of a member, enforces these limits. It counts them in `conclave_raftd_limit_hits_total`.
+Members count these in `conclave_raftd_limit_hits_total`.
 
 {LIMIT_SCOPE_RAFTD}"""
 
 
 def make_page() -> str:
-    scopes: dict[str, list[list[str]]] = {}
+    scopes: dict[str, list[str]] = {}
     for row in source.rows("rows", "lib/server/limits.c"):
-        scope, name, before, after = row.fields
+        scope, name = row.fields[:2]
         if f"{{{scope}}}" not in PAGE:
             raise source.SourceError(f"the page has no section for {scope}")
-        warning = source.string(before) + ("" if after == "NULL" else f" N {source.string(after)}")
-        scopes.setdefault(scope, []).append([f"`{source.string(name)}`", figures.description(row), warning])
-    return PAGE.format_map({scope: markdown.table(["Limit", "Value and effect", "Warning in the log"], sorted(rows))
-                            for scope, rows in scopes.items()})
+        scopes.setdefault(scope, []).append(markdown.wrap(f"`{source.string(name)}`: {figures.description(row)}", "- "))
+    return PAGE.format_map({scope: "\n".join(sorted(items)) for scope, items in scopes.items()})

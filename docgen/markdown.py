@@ -2,7 +2,6 @@
 
 import re
 import textwrap
-from collections.abc import Iterable, Sequence
 
 WIDTH = 125
 
@@ -17,8 +16,3 @@ def wrap(text: str, first: str = "") -> str:
 def escape(text: str) -> str:
     """For a message of a program: outside its code spans, Markdown would hide <key> and take * for emphasis."""
     return re.sub(r"`[^`]*`|[<*]", lambda found: found[0] if found[0][0] == "`" else "\\" + found[0], text)
-
-
-def table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    return "\n".join("| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |"
-                     for row in (titles, ["---"] * len(titles), *rows))

@@ -56,45 +56,23 @@ LABELS = {
 PAGE = """\
 # Metrics
 
-This page lists every Prometheus metric of members and proxies. `make docs` generates it from the code, and the descriptions
-are the `HELP` lines that the programs serve. [Monitoring](../monitoring/README.md) has alert rules and a dashboard.
+This page is generated from the code. A member serves its metrics at `/metrics`, on its client URLs and on
+`listen-metrics-urls`. A proxy serves its own at `/proxy/metrics`. [Monitoring](../monitoring/README.md) has alert rules and a
+dashboard.
 
-A member serves its metrics at `/metrics`, on its client URLs and on `listen-metrics-urls`. A proxy serves its own metrics at
-`/proxy/metrics`. The other programs, such as `conclave-trustd` and `conclave-archive`, serve none.
-
-Names that begin with `conclave_` exist only in Conclave. The other names are etcd's, so dashboards and alerts that were
-written for etcd find them. Where etcd measures something that Conclave does not have, the metric exists and is always 0 or
-empty.
-
-Some metrics appear only in certain states:
-
-- The metrics of raftd and stored are absent while that daemon does not respond.
-- The metrics of backups are absent until there is a backup, or while off-host backups are off. The exception is
-  `conclave_offsite_expected`.
-- The expiry of a certificate is absent if no such certificate is in use.
-- `conclave_securing` and `conclave_uncertified_client_idle_seconds` exist only while `conclave secure` is unfinished.
-- Metrics about peers, snapshot transfers and errors may have no sample until there is such a peer or event.
-- `grpc_server_handling_seconds` needs the setting `metrics: extensive`.
-
-A histogram has the series `NAME_bucket`, `NAME_sum` and `NAME_count`, and its buckets have the additional label `le`. The
-labels `Local`, `Remote`, `From`, `To` and `server_id` hold member IDs in hexadecimal.
+Labels are shown in braces. A metric is absent while there is nothing to measure, or while its daemon does not respond.
 
 ## Members: clients and overall state
 
-gatewayd, which serves the clients of a member, reports these metrics. With `gateway-count` above 1, a scrape reaches any one
-gatewayd, and the metrics about requests and connections cover only that process.
+With `gateway-count` above 1, the metrics of requests and connections cover only the process that responds to the scrape.
 
 {gatewayd}
 
 ## Members: replication
 
-raftd, which runs the Raft protocol and writes the WAL, reports these metrics.
-
 {raftd}
 
 ## Members: the keyspace
-
-stored, which holds the keys, leases and watches, reports these metrics.
 
 {stored}
 
@@ -108,11 +86,22 @@ stored, which holds the keys, leases and watches, reports these metrics.
 
 ## Processes
 
-On a member, the CPU time and the memory in `process_*` are sums over all of its processes. The file descriptors are those of
-the gatewayd that responds, because their limit applies to each process. The metrics `conclave_DAEMON_process_*` describe one
-daemon alone. A proxy has only `conclave_proxyd_process_*`.
+These mean the same as Prometheus's standard metrics. On a member, the CPU time and the memory in `process_*` are sums over all
+its processes, and the file descriptors are those of the process that serves the clients.
 
-{process}"""
+{process}
+
+## Metrics of etcd
+
+These mean the same as in etcd, and their `HELP` lines describe them. `grpc_server_handling_seconds` needs the setting
+`metrics: extensive`.
+
+{etcd}
+
+These exist only so that dashboards find them, and are always 0 or empty:
+
+{unused}"""
+NAMES_ONLY = ("process", "etcd", "unused")
 
 FUNCTION = re.compile(r"^\w[\w *]*?\b(\w+)\([^;{]*\)\n\{\n.*?^\}", re.M | re.S)
 NAME = re.compile(r'"((?:conclave|etcd)_\w+)"')
@@ -220,18 +209,29 @@ def labels_of(family: Family) -> list[str]:
 def section_of(family: Family) -> str:
     if family.path.startswith("lib/metrics/"):
         return "process"
+    if not family.name.startswith("conclave_"):
+        return "unused" if family.help.startswith(("Always 0", "Always empty")) else "etcd"
     # lib/server/limits.c also writes the families of these two daemons.
     daemon = re.match("conclave_(raftd|stored)_", family.name) if family.path.startswith("lib/") else None
     return daemon[1] if daemon else family.path.split("/")[0]
 
 
+def term(family: Family) -> str:
+    labels = ",".join(labels_of(family))
+    return f"`{family.name}{{{labels}}}`" if labels else f"`{family.name}`"
+
+
+def describe(section: str, members: list[Family]) -> str:
+    if section not in NAMES_ONLY:
+        return "\n".join(f"- {term(family)} ({family.type}): {markdown.escape(family.help)}" for family in members)
+    return "\n".join(markdown.wrap(f"Type {kind}: " + ", ".join(term(family) for family in members if family.type == kind), "- ")
+                     for kind in sorted({family.type for family in members}))
+
+
 def make_page() -> str:
-    sections: dict[str, list[list[str]]] = {}
+    sections: dict[str, list[Family]] = {}
     for family in families():
         if f"{{{section_of(family)}}}" not in PAGE:
             raise source.SourceError(f"the page has no section for {family.name} of {family.path}")
-        sections.setdefault(section_of(family), []).append(
-            [f"`{family.name}`", family.type, ", ".join(f"`{label}`" for label in labels_of(family)),
-             markdown.escape(family.help)])
-    return PAGE.format_map({name: markdown.table(["Metric", "Type", "Labels", "Description"], rows)
-                            for name, rows in sections.items()})
+        sections.setdefault(section_of(family), []).append(family)
+    return PAGE.format_map({name: describe(name, members) for name, members in sections.items()})

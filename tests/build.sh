@@ -51,10 +51,9 @@ install_packages() {
     fi
 }
 
-# commit_of RELEASE : prints its commit in docs/reference/releases.md. Any other word is taken for a git revision.
+# commit_of RELEASE : prints its commit in tests/compat/releases.txt. Any other word is taken for a git revision.
 commit_of() {
-    awk -F ' *[|] *' -v name="$1" '$2 == name { gsub("`", "", $3); commit = $3 } END { print commit ? commit : name }' \
-        "$top/docs/reference/releases.md"
+    awk -v name="$1" '$1 == name { commit = $2 } END { print commit ? commit : name }' "$top/tests/compat/releases.txt"
 }
 
 # compiler NAME : with ccache where there is one. Paths in the objects are then relative to $top, so that

@@ -1,11 +1,10 @@
 /*
- * Prints the lists of docs/configuration.md from the table of settings: the settings that work, by
- * group, and then the others, by reason. Each item is one line, so that grep finds all of it. The
- * page explains the notation above the lists.
+ * Prints the lists of docs/reference/settings.md from the table of settings: the settings that
+ * work, by group, and then only the names of the others. Each item is one line, so that grep finds
+ * all of it. The page explains the notation above the lists.
  */
 #include "lib/settings/settings.h"
 
-#include <assert.h>
 #include <string.h>
 #include "lib/util/macros.h"
 
@@ -38,10 +37,10 @@ static const char *type_note(const struct setting_def *d)
     return NULL;
 }
 
-/* `name=default` or `block.key` (type, reloadable, etcd's releases) */
+/* `name=default` or `block.key` (type, reloadable) */
 static void print_term(FILE *out, const struct setting_def *d)
 {
-    const char *notes[] = {type_note(d), d->reloadable ? "reloadable" : NULL, d->series};
+    const char *notes[] = {type_note(d), d->reloadable ? "reloadable" : NULL};
     const char *value = setting_default(d);
     bool is_open = false;
 
@@ -49,7 +48,7 @@ static void print_term(FILE *out, const struct setting_def *d)
     if (d->yaml != NULL)
         fprintf(out, " or `%s`", d->yaml);
     for (size_t i = 0; i < ARRAY_LEN(notes); i++) {
-        if (notes[i] == NULL || *notes[i] == '\0')
+        if (notes[i] == NULL)
             continue;
         fprintf(out, "%s%s", is_open ? ", " : " (", notes[i]);
         is_open = true;
@@ -69,12 +68,34 @@ static void print_description(FILE *out, const char *text)
     fputc('\n', out);
 }
 
+/* Only Conclave's own units, commands and tests set these. */
+static bool is_internal(const struct setting_def *d)
+{
+    static const char *const names[] = {"cluster-securing", "has-local-proxy", "is-member",
+                                        "kubernetes-account-dir", "offsite-status"};
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++)
+        if (strcmp(d->name, names[i]) == 0)
+            return true;
+    return false;
+}
+
+static bool is_old_name(const struct setting_def *d)
+{
+    return d->effect == SETTING_ACTIVE && d->alias_of != NULL;
+}
+
+static bool is_ignored(const struct setting_def *d)
+{
+    return d->effect == SETTING_MEANINGLESS;
+}
+
 static void print_active(FILE *out)
 {
     const char *group = "";
 
     for (const struct setting_def *d = setting_defs; d < setting_defs + setting_count; d++) {
-        if (d->effect != SETTING_ACTIVE)
+        if (d->effect != SETTING_ACTIVE || is_old_name(d) || is_internal(d))
             continue;
         if (strcmp(d->group, group) != 0)
             fprintf(out, "\n### %s\n\n", d->group);
@@ -85,46 +106,17 @@ static void print_active(FILE *out)
     }
 }
 
-/* The help text of an old name only points to the setting, which has the reason. */
-static const char *reason_of(const struct setting_def *d)
+static void print_names(FILE *out, const char *title, bool (*is_wanted)(const struct setting_def *))
 {
-    int index;
-
-    if (d->alias_of == NULL)
-        return d->help;
-    index = settings_find(d->alias_of);
-    assert(index >= 0);
-    return setting_defs[index].help;
-}
-
-/* The first setting from `from` on with the effect and the reason of `like`, or NULL. */
-static const struct setting_def *find_alike(const struct setting_def *like,
-                                            const struct setting_def *from)
-{
-    for (const struct setting_def *d = from; d < setting_defs + setting_count; d++)
-        if (d->effect == like->effect && strcmp(reason_of(d), reason_of(like)) == 0)
-            return d;
-    return NULL;
-}
-
-static void print_by_reason(FILE *out, enum setting_effect effect)
-{
-    for (const struct setting_def *d = setting_defs; d < setting_defs + setting_count; d++) {
-        if (d->effect != effect || find_alike(d, setting_defs) != d)
-            continue;
-        for (const struct setting_def *same = d; same != NULL; same = find_alike(d, same + 1)) {
-            fputs(same == d ? "- " : ", ", out);
-            print_term(out, same);
-        }
-        print_description(out, reason_of(d));
-    }
+    fprintf(out, "\n### %s\n\n", title);
+    for (const struct setting_def *d = setting_defs; d < setting_defs + setting_count; d++)
+        if (is_wanted(d))
+            fprintf(out, "`%s`\n", d->name);
 }
 
 void settings_print_reference(FILE *out)
 {
     print_active(out);
-    fputs("\n### Accepted without effect\n\n", out);
-    print_by_reason(out, SETTING_MEANINGLESS);
-    fputs("\n### Refused\n\n", out);
-    print_by_reason(out, SETTING_REFUSED);
+    print_names(out, "Old names that still work", is_old_name);
+    print_names(out, "Accepted without effect", is_ignored);
 }

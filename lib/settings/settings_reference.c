@@ -1,4 +1,4 @@
-/* Prints the lists of docs/configuration.md, or with --sample the sample file: `make settings-docs`. */
+/* Prints the lists of docs/reference/settings.md, or with --sample the sample file: `make settings-docs`. */
 #include <string.h>
 #include "lib/settings/settings.h"
 

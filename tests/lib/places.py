@@ -15,7 +15,7 @@ HELM = BUILD / "helm/bin/helm"  # with the need "helm"
 
 
 def released_build(version):
-    """The prefix of an earlier release, by its version in docs/reference/releases.md."""
+    """The prefix of an earlier release, by its version in tests/compat/releases.txt."""
     if version not in os.environ.get("CONCLAVE_RELEASED", "").split():
         raise Failure(f'the test lacks the need "released:{version}"')
     return str(BUILD / "released" / version)

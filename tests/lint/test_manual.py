@@ -41,6 +41,23 @@ def test_has_a_whole_index():
     return f"{len(pages)} pages"
 
 
+@options(needs=())
+def test_names_no_earlier_release():
+    """Only the page on upgrading may. The release that is being prepared is not in the list yet."""
+    releases = re.findall(r"^\d\S*", (TESTS / "compat/releases.txt").read_text(), re.M)
+    named = re.compile(rf"(?<![\d.])({'|'.join(map(re.escape, releases))})(?!\.?\d)")
+    expect("the planted releases", named.findall("10.0.3.0/24, 0.1.0.7 and 0.3.0."), ["0.3.0"])
+    expect("earlier releases", [f"docs/{page}: {release}" for page in installed_pages() if page != "upgrading.md"
+                                for release in named.findall((TOP / "docs" / page).read_text())], [])
+
+
+@options(needs=())
+def test_can_be_read_in_a_sitting():
+    words = sum(len((TOP / "docs" / page).read_text().split()) for page in installed_pages() if not page.startswith("reference/"))
+    expect(f"the pages outside the reference have {words} words, and may have 20,000", words <= 20_000)
+    return f"{words} words"
+
+
 def expect_current(page, *arguments):
     made = subprocess.check_output([sys.executable, "-B", "-m", "docgen", *arguments], cwd=TOP, text=True)
     changes = difflib.unified_diff((TOP / "docs" / page).read_text().splitlines(), made.splitlines(), n=0, lineterm="")
@@ -48,7 +65,7 @@ def expect_current(page, *arguments):
 
 
 def test_commands_are_those_of_the_help():
-    expect_current("commands.md", "commands", os.path.abspath(os.environ["CONCLAVE_PREFIX"]))
+    expect_current("reference/commands.md", "commands", os.path.abspath(os.environ["CONCLAVE_PREFIX"]))
 
 
 @options(needs=(), cases=["metrics", "limits", "doctor-checks"])

@@ -18,7 +18,7 @@ FILES = {
     "chart/Chart.yaml": 'version: 1.2.3\nappVersion: "1.2.3"\n',
     "CHANGELOG.md": "# Changes\n\n## 1.2.3\n\n## 1.2.2\n",
     "README.md": "podman run localhost/conclave:1.2.3\n",
-    "docs/reference/releases.md": "| 1.2.2 | `0123abc` | 3 | Something |\n",
+    "tests/compat/releases.txt": "1.2.2 0123abc 3\n",
     ".ci/run": "#!/bin/sh\necho the tests run\nexit 1\n",
 }
 REAL_TOOLS = "awk bash dirname dpkg git ls mkdir mktemp realpath rm sed tail".split()
@@ -30,7 +30,7 @@ DISAGREEMENTS = {
     "image": ("chart/Chart.yaml", '"1.2.3"', '"1.2.2"', 'appVersion in chart/Chart.yaml has "1.2.2"'),
     "changelog": ("CHANGELOG.md", "## 1.2.3", "## Unreleased\n\n## 1.2.3", 'CHANGELOG.md has "Unreleased"'),
     "example": ("README.md", "1.2.3", "1.2.2", 'README.md:1 has "1.2.2"'),
-    "released": ("docs/reference/releases.md", "1.2.2", "1.2.3", "1.2.3 was already released from the commit 0123abc"),
+    "released": ("tests/compat/releases.txt", "1.2.2", "1.2.3", "1.2.3 was already released from the commit 0123abc"),
 }
 
 

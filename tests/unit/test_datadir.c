@@ -1,4 +1,4 @@
-/* The table of a data directory's entries: that docs/reference/files.md has it, and what each operation moves. */
+/* The table of a data directory's entries: what docs/reference/files.md shows of it, and what each operation moves. */
 #include <criterion/criterion.h>
 #include <dirent.h>
 #include <stdio.h>
@@ -28,47 +28,29 @@ static void tear_down(void)
 
 TestSuite(datadir, .init = set_up, .fini = tear_down);
 
-/* The row up to its last column, which is prose. */
-static char *row_of(const struct datadir_entry *e)
-{
-    static const char *const places[] = {"", "data", "WAL", "both"};
-    static const char *const kinds[] = {"", " data", " old data"};
-    static const char *const movers[] = {"reset", "restore", "undo", "standby", NULL, "repair"};
-    struct buf b = BUF_INIT;
-    const char *separator = " ";
-
-    cr_assert_eq((e->movers & DATADIR_REPLACE) != 0, (e->movers & DATADIR_DISMISS) != 0);
-    buf_appendf(&b, "\n| `%s` | %s | %s |%s |", e->glob, places[e->places], e->writer,
-                kinds[e->kind]);
-    for (size_t i = 0; i < ARRAY_LEN(movers); i++) {
-        if ((e->movers & (1U << i)) == 0 || movers[i] == NULL)
-            continue;
-        buf_appendf(&b, "%s%s", separator, movers[i]);
-        separator = ", ";
-    }
-    buf_append(&b, " |", sizeof(" |"));
-    return (char *)b.data;
-}
-
-Test(datadir, the_manual_has_the_table)
+/* Every row of the page is an entry, and every entry with data, live or old, has a row. */
+Test(datadir, the_manual_has_the_files_with_data)
 {
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
-    size_t count = 0;
+    size_t row_count = 0, found_count = 0;
     char *table;
 
     cr_assert_eq(small_file_read(SRCDIR "/docs/reference/files.md", &page), 0);
     buf_append_u8(&page, '\0');
-    table = strstr((char *)page.data, "\n| path | directory | writer |");
+    table = strstr((char *)page.data, "\n| Path | Content |");
     cr_assert_not_null(table);
     *strstr(table, "\n\n") = '\0';
     for (size_t i = 0; i < datadir_entry_count; i++) {
-        CLEANUP(freep) char *row = row_of(&datadir_entries[i]);
+        CLEANUP(freep) char *row = xasprintf("\n| `%s` |", datadir_entries[i].glob);
 
-        cr_expect_not_null(strstr(table, row), "docs/reference/files.md lacks%s", row);
+        if (strstr(table, row) != NULL)
+            found_count++;
+        else
+            cr_expect_eq(datadir_entries[i].kind, DATADIR_AUXILIARY, "the page lacks%s", row);
     }
     for (const char *row = table; (row = strstr(row + 1, "\n| `")) != NULL;)
-        count++;
-    cr_assert_eq(count, datadir_entry_count);
+        row_count++;
+    cr_assert_eq(row_count, found_count);
 }
 
 static void make(const char *dir, const char *names)

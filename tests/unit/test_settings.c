@@ -721,14 +721,15 @@ Test(settings, reload_takes_only_what_it_may)
     settings_fini(&newer);
 }
 
-/* docs/configuration.md carries the lists that lib/settings/reference prints. */
+/* docs/reference/settings.md carries the lists that lib/settings/reference prints. */
 Test(settings, the_reference_page_is_up_to_date)
 {
     CLEANUP(freep) char *tables = NULL;
     CLEANUP(freep) char *page = NULL;
+    CLEANUP(buf_fini) struct buf hidden = BUF_INIT;
     size_t tables_len = 0, page_len = 0;
     FILE *out = open_memstream(&tables, &tables_len);
-    FILE *in = fopen(SRCDIR "/docs/configuration.md", "r");
+    FILE *in = fopen(SRCDIR "/docs/reference/settings.md", "r");
 
     cr_assert(out != NULL && in != NULL);
     settings_print_reference(out);
@@ -738,11 +739,15 @@ Test(settings, the_reference_page_is_up_to_date)
     cr_assert_not_null(strstr(page, tables), "run make settings-docs");
     for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
-        const char *value = setting_default(d);
+        const char *value = d->effect == SETTING_ACTIVE && !d->alias_of ? setting_default(d) : "";
         CLEANUP(freep) char *term = xasprintf("`%s%s%s`", d->name, *value ? "=" : "", value);
 
-        cr_expect_not_null(strstr(tables, term), "the page lacks %s", term);
+        if (d->effect != SETTING_REFUSED && strstr(tables, term) == NULL)
+            buf_appendf(&hidden, "%s ", d->name);
     }
+    buf_append_u8(&hidden, '\0');
+    cr_expect_str_eq((char *)hidden.data, "kubernetes-account-dir offsite-status cluster-securing "
+                                          "is-member has-local-proxy ");
 }
 
 Test(settings, the_sample_file_is_up_to_date)

@@ -9,19 +9,24 @@ from tests.lib.harness import Cluster
 
 
 def documented():
-    """The type, the label names and the help of each family."""
-    rows = re.findall(r"^\| `(\w+)` \| (\w+) \| (.*?) \| (.*) \|$", (TOP / "docs/reference/metrics.md").read_text(), re.M)
-    return {name: (kind, set(re.findall(r"\w+", labels)), text.replace("\\", "")) for name, kind, labels, text in rows}
+    """The type and the label names of each family. lint/manual compares the help texts with the sources."""
+    page = {}
+    for item in re.findall(r"^- .*(?:\n  .*)*", (TOP / "docs/reference/metrics.md").read_text(), re.M):
+        own = re.match(r"- (`\S+`) \((\w+)\): ", item)
+        kind, terms = (own[2], own[1]) if own else re.fullmatch(r"- Type (\w+): (.*)", item, re.S).groups()
+        for name, labels in re.findall(r"`(\w+)(.*?)`", terms):
+            page[name] = kind, set(re.findall(r"\w+", labels))
+    return page
 
 
 def differences(served, page):
     """Yields a line for each family of a scrape that the page lacks, or describes differently."""
     for family in served.split("# HELP ")[1:]:
         head, type_line, *samples = family.splitlines()
-        name, text = head.split(" ", 1)
+        name = head.split()[0]
         for sample in samples or [None]:
             labels = set(re.findall(r'[{,](\w+)="', sample)) - {"le"} if sample else page.get(name, (0, set()))[1]
-            if (found := (type_line.split()[-1], labels, text)) != page.get(name):
+            if (found := (type_line.split()[-1], labels)) != page.get(name):
                 yield f"{name} is {found}, and the page has {page.get(name)}"
                 break
 
