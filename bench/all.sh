@@ -1,5 +1,5 @@
 #!/bin/bash
-# Prints the tables of docs/benchmarks.md, each below its command. Run it in the build directory of an idle machine.
+# Prints the tables of docs/sizing.md#benchmarks, each below its command. Run it in the build directory of an idle machine.
 # Progress and the time that each section took go to stderr. A section that fails does not stop the others.
 #
 # usage: [ROUNDS=3] [ROUND_SECONDS=10] bench/all.sh PREFIX ETCD OLD_PREFIX [SECTION | main | rest ...]

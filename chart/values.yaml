@@ -18,7 +18,7 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Any setting of docs/configuration.md, except those that the chart manages. A change restarts the members, so they
+# Any setting of docs/reference/settings.md, except those that the chart manages. A change restarts the members, so they
 # must all be healthy.
 config:
   cors: []

@@ -92,7 +92,7 @@ static void announce_ready(struct supervisor *sv)
     sv->told_ready = true;
     drift_note_data_dir(sv->args.settings);
     rescue_end(sv->args.settings);
-    /* Scripts wait for these lines, in the wording of various etcd releases (docs/etcd-differences.md). */
+    /* Scripts wait for these lines, in the wording of various etcd releases (docs/reference/etcd-differences.md). */
     log_info("ready to serve client requests");
     if (sv->role == ROLE_PROXY)
         log_info("started gRPC proxy");

@@ -339,7 +339,7 @@ static int check_still_adopted(const struct adoption *a)
     if (admin_setting_is_on(&settings, "cluster-securing"))
         return admin_fail("this host is being secured, and %s cannot use managed certificates. To "
                           "go back to it, first roll that back on all hosts "
-                          "(docs/access.md#securing-a-running-cluster)",
+                          "(docs/security.md#secure-a-running-cluster)",
                           a->unit);
     if (settings.is_managed)
         return admin_fail("the adoption from %s is final, because this host has managed "

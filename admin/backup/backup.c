@@ -565,7 +565,7 @@ static const struct ctl_flag flags[] = {
     FLAG("ignore-absent", BOOL, "false",
          "continue although an unreachable member keeps the earlier location or keys"),
     FLAG("prune", STRING, "", "delete the earlier timeline with this number or ID"),
-    FLAG("force", BOOL, "false", "prune a timeline of release 0.3.0, whose cluster is gone"),
+    FLAG("force", BOOL, "false", "prune a timeline without rehearsals, whose cluster is gone"),
     FLAG("verify", BOOL, "false",
          "restore the newest state into a temporary directory, as a trial"),
     FLAG("identity", LINES, "", "with --verify: the file with the private key; may be repeated"),

@@ -123,7 +123,7 @@ static void warn_of_unknown_user(const char *name)
     users = etcd_users_decode(&pool, list);
     if (list != NULL && !texts_have(&users, name))
         admin_warn(
-            "authentication is enabled, but there is no user %s. The certificate has no permissions until that user is added and given a role (docs/access.md)",
+            "authentication is enabled, but there is no user %s. The certificate has no permissions until that user is added and given a role (docs/security.md#users-and-roles)",
             name);
 }
 

@@ -162,7 +162,7 @@ static int report(const struct managed *m, bool is_repeated)
         m->host.cluster, m->host.name, m->host.address,
         admin_setting(&m->settings, "cluster-proxy"),
         has_logins
-            ? "They need a login (docs/access.md). Root on a member's host needs none for conclavectl."
+            ? "They need a login (docs/security.md#users-and-roles). Root on a member's host needs none for conclavectl."
             : "Logins are off, so every program on a joined host can read and write all keys.");
     if (!is_repeated)
         return managed_invite(m, result, summary);

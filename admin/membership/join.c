@@ -165,7 +165,7 @@ static int refuse_working_member(const struct join *j)
         return 0;
     if (j->is_revoked)
         return admin_fail(
-            "the token's cluster has revoked %s, but this member still has a quorum, so the cluster is split. Joining would discard the writes of this side. Decide which side has the right data (\"rescue\" in docs/managed-clusters.md); to give up this one, stop its members first",
+            "the token's cluster has revoked %s, but this member still has a quorum, so the cluster is split. Joining would discard the writes of this side. Decide which side has the right data (docs/emergencies.md#a-member-belongs-to-another-cluster); to give up this one, stop its members first",
             m->host.name);
     return admin_fail(
         "this host is the member %s of another cluster, which is working. To move it, run `conclave leave` first",
@@ -213,7 +213,7 @@ static int refuse_split_member(const struct join *j)
     if (others == NULL || *others == '\0')
         return 0;
     return admin_fail(
-        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (\"rescue\" in docs/managed-clusters.md); to give up this one, stop its members, remove %s on the other side, also if it is a standby there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
+        "the cluster is split, and joining would not take %s to the side of %s. Decide which side has the right data (docs/emergencies.md#a-member-belongs-to-another-cluster); to give up this one, stop its members, remove %s on the other side, also if it is a standby there, and use a token that was created there. To keep this one, first remove or join the hosts of the other, and run this command again",
         m->host.name, others, m->host.name);
 }
 
@@ -239,7 +239,7 @@ static int check_existing_identity(const struct join *j)
     if (j->is_accepted && own == NULL && h->role == TRUST_STANDBY &&
         j->token.role == TRUST_MEMBER && (h->has_authority || j->has_data))
         return admin_fail(
-            "this host has joined as the standby %s and has become a member since, but it is no member of the token's cluster, as happens in a split (\"After a split\" in docs/managed-clusters.md). To give up this host's data and move it to the token's cluster, run `conclave remove %s` on a member there, and then join with a new token",
+            "this host has joined as the standby %s and has become a member since, but it is no member of the token's cluster, as happens in a split (docs/emergencies.md#a-member-belongs-to-another-cluster). To give up this host's data and move it to the token's cluster, run `conclave remove %s` on a member there, and then join with a new token",
             h->name, h->name);
     if (j->is_accepted && (strcmp(h->name, m->self.name) != 0 ||
                            (h->role != TRUST_PROXY && h->role != j->token.role)))

@@ -61,7 +61,7 @@ static int check_host(const struct managed *m)
 {
     if (!m->is_enrolled || !m->settings.is_managed)
         return admin_fail("this command is for a host with managed certificates and a "
-                          "configuration; for other members, see docs/membership.md");
+                          "configuration; for other members, use conclavectl member update");
     if (m->host.is_removed)
         return admin_fail("%s was removed from the cluster, and has to join again", m->host.name);
     if (!m->host.is_secured)
@@ -448,8 +448,8 @@ static int report(const struct renumber *r, bool is_complete)
     struct pairs unreached = decode_pairs(&pool, r->meeting.unreached);
 
     if (trust_file_exists(m->trust_dir, TRUST_SPLIT_FILE))
-        admin_warn("the cluster is split, and this host stays with the old members; see \"After a "
-                   "split\" in docs/managed-clusters.md.");
+        admin_warn("the cluster is split, and this host stays with the old members; see "
+                   "docs/emergencies.md#a-member-belongs-to-another-cluster.");
     FOR_EACH(member, unreached.items, unreached.count)
         admin_warn("%s was not reached: %s", member->key, member->value);
     FOR_EACH(member, members.items, members.count) {

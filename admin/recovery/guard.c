@@ -251,7 +251,7 @@ static int advise(struct guard *g, bool is_forced, const char *names)
     }
     if (g->command == GUARD_RESTORE_UNMANAGED)
         return admin_fail(
-            "Stop the member there first (systemctl stop conclave). To repair only this member, replace it instead (docs/static-clusters.md). If they have just been restored from this file, or hold nothing of value and cannot be stopped, add --expel %s",
+            "Stop the member there first (systemctl stop conclave). To repair only this member, replace it instead (docs/deployments.md#replace-a-member-by-hand). If they have just been restored from this file, or hold nothing of value and cannot be stopped, add --expel %s",
             names);
     if (!survey_majority_may_work(s)) {
         if (2 * survey_count_unseen(s) == s->voters)

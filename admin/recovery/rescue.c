@@ -1,6 +1,6 @@
 /*
  * `conclave rescue`: after a lost quorum, makes this member a cluster of its own by one start with
- * force-new-cluster (docs/repair.md). The setting stays in the file until the former members are
+ * force-new-cluster. The setting stays in the file until the former members are
  * revoked, which is how a repeated command recognizes an interrupted one. In a pod, the supervisor
  * makes that start.
  */

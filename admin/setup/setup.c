@@ -200,7 +200,7 @@ static int check_protection(const struct draft *d)
     if (d->was_open)
         return 0;
     return admin_fail_usage(
-        "anybody who reaches these hosts could read and write all keys. Give certificates with --certs (docs/static-clusters.md), or use conclave init, which makes them. To run without, add --insecure");
+        "anybody who reaches these hosts could read and write all keys. Give certificates with --certs (docs/deployments.md#your-own-certificates), or use conclave init, which makes them. To run without, add --insecure");
 }
 
 static int check_draft(void *user, const char *path)

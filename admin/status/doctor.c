@@ -121,7 +121,8 @@ static void check_open_proxy(struct checkup *d)
         else if (s->is_managed)
             checkup_add(d, GRADE_WARNING, 0,
                         "logins are off, so every user of this host can read and change the data")
-                ->advice = "Give the applications their users, and enable logins (docs/access.md).";
+                ->advice =
+                "Give the applications their users, and enable logins (docs/security.md#users-and-roles).";
     }
 }
 
@@ -251,10 +252,11 @@ static const struct check checks_of_causes[] = {
     {"way-back", .run = check_way_back,
      .advice = "Settle this first: it can be the cause of the other failures."},
     /* Fails if this host's member has stopped because its [data
-     * differs](../repair.md#a-forked-log). */
+     * differs](diverged-data.md). */
     {"data", .run = check_fork,
-     .advice = "Decide which side has the right data before you change anything (docs/repair.md)."},
-    /* Warns if this host has followed a [rescue](../managed-clusters.md#after-a-split), but the
+     .advice =
+         "Decide which side has the right data before you change anything (docs/emergencies.md#data-differs)."},
+    /* Warns if this host has followed a [rescue](../emergencies.md#a-member-belongs-to-another-cluster), but the
      * former members still have a quorum and have removed the rescued member. It fails if the host
      * cannot tell which side is right, and therefore [serves
      * neither](../proxies.md#a-proxy-serves-one-cluster). */
@@ -265,7 +267,7 @@ static const struct check checks_of_causes[] = {
     /* Warns if a clone of a host is running. It also warns if the address of a host differs from
      * the address in its certificate, in its configuration file or in the member list. */
     {"addresses", .run = check_addresses,
-     .advice = "docs/managed-clusters.md explains clones and address changes."},
+     .advice = "docs/operations.md explains clones and address changes."},
     {0},
 };
 
@@ -307,7 +309,7 @@ static const struct check checks_of_host[] = {
      * variables nor the local proxy. */
     {"restart", .run = check_restart,
      .advice =
-         "Restart the member while all other members are up (docs/packages.md), or undo the change."},
+         "Restart the member while all other members are up (docs/operations.md#change-a-setting), or undo the change."},
     /* Warns if `conclave adopt` or `conclave secure` was started on this host and has not finished.
      */
     {"unfinished", .run = check_unfinished,
@@ -321,20 +323,20 @@ static const struct check checks_of_host[] = {
      * its disk is full, or its requests to the cluster's CA fail. */
     {"renewal", .run = check_renewal,
      .advice =
-         "See `systemctl status conclave-trust` here and on the members. If an application host or standby has followed a rescue that you later abandoned, join that host again (docs/managed-clusters.md)."},
+         "See `systemctl status conclave-trust` here and on the members. If an application host or standby has followed a rescue that you later abandoned, join that host again (docs/emergencies.md#a-member-belongs-to-another-cluster)."},
     /* Warns if a member runs, but its trust port (2382) does not respond. Joins, renewals and
      * revocations need that port. */
     {"trust-port", check_trust_port,
      .advice =
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
-    /* Warns if the [removal of a member is incomplete](../managed-clusters.md#incomplete-removals).
+    /* Warns if the [removal of a member is incomplete](../security.md#rotate-the-ca).
      * The warning names the hosts and clients that still trust the removed member. It does so even
      * after `conclave ca rotate --finish` has cut them off from the cluster. */
     {"removal", .run = check_removal},
     /* Warns if a rotation of the CA has begun and has not finished. */
     {"ca-rotation", .run = check_rotation,
      .advice =
-         "Start the hosts that the rotation waits for, and issue new certificates for the named clients on a member (docs/managed-clusters.md). A named host that is already running may have followed the other side of a split, and has to join again."},
+         "Start the hosts that the rotation waits for, and issue new certificates for the named clients on a member (docs/security.md#rotate-the-ca). A named host that is already running may have followed the other side of a split, and has to join again."},
     /* Warns if a standby that has joined is not in contact with the members, or if a former member
      * still has the CA key. */
     {"hosts", .run = check_hosts,

@@ -135,8 +135,8 @@ static void advise_after_shrinking(struct checkup *d)
     FOR_EACH(f, d->findings, d->finding_count)
         if (lacks_unlisted && is_about_absence(f))
             f->advice = host_or_pod(
-                "Members that initial-cluster no longer lists still count for the quorum. Start them with their data. Only if that is lost for good, see docs/membership.md#automatic-membership.",
-                "Members that were scaled away still count for the quorum. Keep their claims, and set the Helm value replicas back. Only if their data is lost for good, see the recovery from quorum loss in docs/kubernetes.md.");
+                "Members that initial-cluster no longer lists still count for the quorum. Start them with their data. Only if that is lost for good, see docs/reference/settings.md#automatic-membership.",
+                "Members that were scaled away still count for the quorum. Keep their claims, and set the Helm value replicas back. Only if their data is lost for good, see docs/kubernetes.md#loss-of-the-quorum.");
 }
 
 static void advise_on_unjoined(struct checkup *d)

@@ -309,7 +309,7 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
                 s->cluster.has_auto_membership
                     ? "If initial-cluster lists it, start it, and it joins again by itself."
                     : "Run `conclave leave`, with --keep-proxy if applications use this host's "
-                      "proxy. To return, see docs/membership.md.",
+                      "proxy. To return, see docs/deployments.md#add-a-member-by-hand.",
                 "It joins again by itself if the Helm value replicas includes it. See " POD_LOGS
                 "."));
     }

@@ -90,7 +90,7 @@ Returns the new record as JSON, or refuses the change:
 {{- $fixed := dict "nameOverride" (include "conclave.name" .) "clusterDomain" .Values.clusterDomain "auth.enabled" .Values.auth.enabled }}
 {{- range $key, $was := $last.fixed }}
   {{- if ne $was (get $fixed $key) }}
-    {{- fail (printf "%s cannot change after the installation. Repeat the upgrade with --set %s=%v. See docs/kubernetes.md#values-that-cannot-change." $key $key $was) }}
+    {{- fail (printf "%s cannot change after the installation. Repeat the upgrade with --set %s=%v. See docs/reference/chart-values.md#values-that-cannot-change." $key $key $was) }}
   {{- end }}
 {{- end }}
 {{- $volume := dict }}
@@ -99,7 +99,7 @@ Returns the new record as JSON, or refuses the change:
 {{- end }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "conclave.fullname" .) }}
 {{- if and $last $set (ne (toJson $volume) (toJson $last.volume)) }}
-  {{- fail (printf "persistence cannot change while the StatefulSet exists. Repeat the upgrade with its earlier values, %s, or see docs/kubernetes.md#values-that-cannot-change." (toJson $last.volume)) }}
+  {{- fail (printf "persistence cannot change while the StatefulSet exists. Repeat the upgrade with its earlier values, %s, or see docs/reference/chart-values.md#values-that-cannot-change." (toJson $last.volume)) }}
 {{- end }}
 
 {{- /* The StatefulSet would restart a remaining member while the others are gone, but still count for the quorum. */}}

@@ -27,9 +27,8 @@ spec:
 {{- $rules = regexReplaceAll "See `journalctl -u conclave-archive`.*" $rules "See `kubectl logs POD -c archive`." }}
 {{- $rules = regexReplaceAll "See `(systemctl|journalctl) .*" $rules "See `kubectl describe pod POD` and `kubectl logs POD`." }}
 {{- $rules = regexReplaceAll "description: .*`conclave backup --to .*" $rules "description: Check the release's `backup` values, and that its rollout has finished." }}
-{{- $rules = regexReplaceAll "description: Delete member/db.kept[^,]*," $rules "description: Replace the member," }}
-{{- $rules = regexReplaceAll "description: Move the WAL .*" $rules "description: Replace the member, with a faster storage class." }}
-{{- $rules = $rules | replace `"Recover from quorum loss" in operations.md` `"Loss of the quorum" in kubernetes.md` }}
+{{- $rules = regexReplaceAll "description: Give the member an SSD .*" $rules "description: Replace the member, with a faster storage class." }}
+{{- $rules = $rules | replace `"No quorum" in emergencies.md` `"Loss of the quorum" in kubernetes.md` }}
 {{- $rules = $rules | replace "on that host" "in that pod" | replace "on both hosts" "on both nodes" | replace "Raise LimitNOFILE" "Raise the container runtime's limit" }}
 ---
 apiVersion: monitoring.coreos.com/v1

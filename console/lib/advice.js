@@ -4,7 +4,7 @@
 export const ALARM_ADVICE = {
   NOSPACE: 'Only reads and deletions work. Delete the keys that you do not need. Then select Compact in Maintenance, and after that Disarm.',
   CORRUPT: 'Members hold different data, and the one that the alarm names may be the right one. Start any missing members, and a majority ' +
-    'repairs those that differ. Without a majority, see "Divergence" in docs/repair.md. Then select Disarm in Maintenance.',
+    'repairs those that differ. Without a majority, see docs/emergencies.md#data-differs. Then select Disarm in Maintenance.',
 };
 
 /** A pattern sees the request's path and then etcd's error string, which is part of the API. The first match counts. @type {[RegExp, string][]} */

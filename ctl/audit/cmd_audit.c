@@ -1,4 +1,4 @@
-/* audit: who changed a key, from the audit logs, and whether they can tell (docs/audit.md). */
+/* audit: who changed a key, from the audit logs, and whether they can tell (docs/reference/audit-format.md). */
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sys/stat.h>

@@ -1,4 +1,4 @@
-/* The lines of audit logs (docs/audit.md) that may concern a range of keys, in the order of events. */
+/* The lines of audit logs (docs/reference/audit-format.md) that may concern a range of keys, in the order of events. */
 #ifndef CONCLAVE_CTL_AUDIT_ENTRIES_H
 #define CONCLAVE_CTL_AUDIT_ENTRIES_H
 

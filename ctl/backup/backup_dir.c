@@ -1,4 +1,4 @@
-/* Names, verification and retention of backups; docs/backup.md states the rules. */
+/* Names, verification and retention of backups. */
 #include "ctl/backup/backup_dir.h"
 
 #include <dirent.h>

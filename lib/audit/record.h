@@ -1,5 +1,5 @@
 /*
- * One event of the audit log, and its two text forms (docs/audit.md). A record has no field for a
+ * One event of the audit log, and its two text forms (docs/reference/audit-format.md). A record has no field for a
  * value, a password or a token, so none can be written.
  */
 #ifndef CONCLAVE_AUDIT_RECORD_H

@@ -1,4 +1,4 @@
-/* Which history of writes a server belongs to (docs/repair.md), as it reports that in a response. */
+/* Which history of writes a server belongs to, as it reports that in a response. */
 #ifndef CONCLAVE_CLIENT_INCARNATION_H
 #define CONCLAVE_CLIENT_INCARNATION_H
 

@@ -1,4 +1,4 @@
-/* Puts a daemon into the sandbox that its daemon_info asks for (docs/security.md). */
+/* Puts a daemon into the sandbox that its daemon_info asks for (lib/sandbox/README.md). */
 #ifndef CONCLAVE_DAEMON_CONFINE_H
 #define CONCLAVE_DAEMON_CONFINE_H
 

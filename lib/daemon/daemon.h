@@ -41,7 +41,7 @@ struct daemon_common {
     char *member_name; /* --name, for log context */
 };
 
-/* The rights that a daemon gives up before its first hook runs (docs/security.md). */
+/* The rights that a daemon gives up before its first hook runs (lib/sandbox/README.md). */
 enum daemon_sandbox { DAEMON_UNCONFINED, DAEMON_NO_NETWORK_OR_PROGRAMS, DAEMON_NO_FILE_WRITES };
 
 struct daemon_info {
@@ -118,6 +118,6 @@ NORETURN void daemon_exit(struct daemon *d, enum daemon_exit status, const char 
     PRINTF_LIKE(3, 4);
 /* Ends the text when what is on the disk cannot be read: no restart mends that. */
 #define DAEMON_DAMAGE_ADVICE                                                                       \
-    "replace this member, or restore a backup if there is no other (see Rescue in operations.md)"
+    "replace this member, or restore a backup if there is no other (docs/emergencies.md)"
 
 #endif

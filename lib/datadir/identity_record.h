@@ -1,4 +1,4 @@
-/* The file member/identity, which says what a member directory belongs to (docs/repair.md). */
+/* The file member/identity, which says what a member directory belongs to. */
 #ifndef CONCLAVE_DATADIR_IDENTITY_RECORD_H
 #define CONCLAVE_DATADIR_IDENTITY_RECORD_H
 

@@ -1,5 +1,5 @@
 /* The table of a data directory's entries, and what follows from it. test_datadir compares it with
- * the one in docs/reference/files.md. */
+ * the rows of docs/reference/files.md. */
 #include "lib/datadir/layout.h"
 
 #include <assert.h>

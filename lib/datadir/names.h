@@ -1,6 +1,6 @@
 /*
  * Every name in a data directory. No other file spells one, which tests/lint/circles.py checks.
- * A new name also gets a row in layout.c and in docs/reference/files.md, which says what it contains.
+ * A new name also gets a row in layout.c. If it holds data, it is listed in docs/reference/files.md.
  */
 #ifndef CONCLAVE_DATADIR_NAMES_H
 #define CONCLAVE_DATADIR_NAMES_H

@@ -2,7 +2,7 @@
  * The states of a member, and what each permits. raftd decides the state (raftd/state/standing.h),
  * except that gatewayd finds out when a daemon has failed (gatewayd/backend/liveness.h).
  * stored, gatewayd, the leader and the proxies act on its row and on nothing else.
- * docs/membership.md shows the same table, and a test compares the two.
+ * docs/reference/status-api.md shows the same table, and a test compares the two.
  */
 #ifndef CONCLAVE_PROTO_MEMBER_STATE_H
 #define CONCLAVE_PROTO_MEMBER_STATE_H

@@ -1,6 +1,6 @@
 /*
  * Lets a process give up rights that it never needs, so that a fault in it does less harm.
- * docs/security.md says what each daemon gives up.
+ * lib/sandbox/README.md says what each daemon gives up.
  *
  * A restriction lasts for the life of the process. It binds the calling thread and all threads that
  * start later, so call these functions before the first thread starts. Both return 0, or a negative

@@ -1,5 +1,5 @@
 /*
- * The log line of a request that took longer than warning-unary-request-duration (docs/processes.md).
+ * The log line of a request that took longer than warning-unary-request-duration.
  * This file decides which requests get one, and describes them. The backend then divides the time
  * into stages, in their order. A line copies what it needs, so it can outlive its request.
  */

@@ -206,6 +206,6 @@ void settings_print_version(FILE *out);
 /* For --print-config; admin/host/config.c reads it. */
 void settings_print_json(const struct settings *s, FILE *out);
 void settings_print_sample(FILE *out);
-void settings_print_reference(FILE *out); /* docs/configuration.md's lists */
+void settings_print_reference(FILE *out); /* docs/reference/settings.md's lists */
 
 #endif

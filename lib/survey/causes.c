@@ -3,7 +3,6 @@
 
 const char *cause_advice(enum cause cause)
 {
-    /* The comment above a row names its cause in docs/reference/doctor-checks.md. */
     static const char *const advice[] = {
         [CAUSE_NONE] = "",
         /* The member is unavailable for a reason that is not listed here. */
@@ -17,7 +16,7 @@ const char *cause_advice(enum cause cause)
         /* The Raft log of a member is lost, outdated or forked. */
         [CAUSE_LOG_CONFLICT] = (ADVICE_LOG_CONFLICT),
         /* The member was added, but has never started. */
-        [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
+        [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/deployments.md#add-a-member-by-hand).",
         /* The member runs without data, and waits to join. */
         [CAUSE_EMPTY] =
             "The leader adds it again once the others have a quorum. Its log says what it waits for, and how to continue without a majority.",

@@ -38,13 +38,13 @@ enum cause {
     "Before you replace or remove a member, read its journal and keep a copy of its data directory: it may have the only copy of some writes."
 
 #define ADVICE_LOG_CONFLICT                                                                        \
-    "Members ignore each other because their data differs, and their journals say why. Decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
+    "Members ignore each other because their data differs, and their journals say why. Decide which side has the right data (docs/emergencies.md#data-differs). " ADVICE_KEEP_DATA
 
 #define POD_KEEP_DATA                                                                              \
     "Before you replace a member, read " POD_LOGS                                                  \
     " and keep a copy of its volume: it may have the only copy of some writes."
 #define POD_LOG_CONFLICT                                                                           \
-    "Members ignore each other because their data differs. Decide which side has the right data (docs/repair.md). " POD_KEEP_DATA
+    "Members ignore each other because their data differs. Decide which side has the right data (docs/emergencies.md#data-differs). " POD_KEEP_DATA
 #define POD_SEE "See " POD_LOGS " and `kubectl describe pod POD`."
 
 #define POD_CLEAN "`kubectl exec -it POD -- conclave clean`"

@@ -14,7 +14,7 @@ enum { DOCTOR_FILES_MIN = 8192 };
 #define CHECKUP_BACKUP_AGE_H_MAX 36
 
 #define ADVICE_OPEN                                                                                \
-    "Require certificates on every port that other hosts reach, or enable authentication for the client ports (docs/access.md)."
+    "Require certificates on every port that other hosts reach, or enable authentication for the client ports (docs/security.md)."
 
 enum grade { GRADE_SKIPPED, GRADE_OK, GRADE_WARNING, GRADE_FAILED };
 

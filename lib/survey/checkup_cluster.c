@@ -37,21 +37,21 @@ static const char *advise_on_quorum(const struct checkup *d)
         if (m->conflicts_with != NULL)
             return in_pod() ? POD_LOG_CONFLICT
                             : ADVICE_LOG_CONFLICT
-                       " If only one member's log is lost or outdated, start the others, or see \"Recover from quorum loss\" in docs/operations.md.";
+                       " If only one member's log is lost or outdated, start the others, or see docs/emergencies.md#no-quorum.";
     if (in_pod())
         return "A majority of the members must run with their volumes, and reach each other. See `kubectl get pods` and " POD_LOGS
-               ", and run `conclave status` in the other pods. Only if their volumes are lost for good, see the recovery from quorum loss in docs/kubernetes.md.";
+               ", and run `conclave status` in the other pods. Only if their volumes are lost for good, see docs/kubernetes.md#loss-of-the-quorum.";
     if (d->visit != NULL && d->host == NULL)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)
         return START
-            "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full. Only if the data of a majority is lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
+            "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full. Only if the data of a majority is lost for good, see docs/emergencies.md#no-quorum.";
     if (survey_majority_may_work(d->survey))
         return START
-            "They may be working while this host is cut off, so run `conclave status` there, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
+            "They may be working while this host is cut off, so run `conclave status` there, and check the network. Only if they are lost for good, see docs/emergencies.md#no-quorum.";
     if (2 * survey_count_unseen(d->survey) == d->survey->voters)
         return START
-            "The other half may be running while this host is cut off, so run `conclave status` there, and check the network. Only if that half is lost for good, see \"Recover from quorum loss\" in docs/operations.md, and recover only one side.";
+            "The other half may be running while this host is cut off, so run `conclave status` there, and check the network. Only if that half is lost for good, see docs/emergencies.md#no-quorum, and recover only one side.";
     return "The members run, but have no leader. Check that they reach each other's peer ports, and see `systemctl status conclave` on each.";
 }
 
@@ -317,21 +317,21 @@ static void check_trial(struct checkup *d)
 
 const struct check checks_of_cluster[] = {
     /* Fails if no endpoint serves a linearizable read. The error "corrupt cluster" means that the
-     * [keyspaces of the members differ](../repair.md#divergence). */
+     * [keyspaces of the members differ](../emergencies.md#data-differs). */
     {"quorum", .run = check_quorum},
-    /* Fails if members belong to different [clusters](../repair.md#identity), if
+    /* Fails if members belong to different clusters, if
      * they have different member lists and different leaders, or if a [rescue or
-     * restore](../managed-clusters.md#after-a-split) has separated them. It only warns if a member
+     * restore](../emergencies.md#a-member-belongs-to-another-cluster) has separated them. It only warns if a member
      * without a leader has a different member list. */
     {"split", .run = check_split,
      .advice =
-         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md). " ADVICE_KEEP_DATA,
+         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/emergencies.md#a-member-belongs-to-another-cluster). " ADVICE_KEEP_DATA,
      .pod_advice =
          "Each side with a quorum accepts writes. Decide which has the right data, and for each member of the other run " POD_REPLACE
          ". " POD_KEEP_DATA},
     /* Warns if a member does not respond, has no leader, or cannot reach the peer port of another
      * member. It also warns if members ignore each other because the Raft log of one is lost,
-     * outdated or [forked](../repair.md#a-forked-log). A member that has exited may have the reason
+     * outdated or [forked](diverged-data.md). A member that has exited may have the reason
      * only in its journal, so read the journal before you replace that member. */
     {"members", check_member, .run = count_members},
     /* Warns if a voter is unavailable, or if the cluster could not survive the failure of one more
@@ -345,7 +345,7 @@ const struct check checks_of_cluster[] = {
      * a host is joining. */
     {"learners", check_learner, count_learners,
      .advice =
-         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md). " ADVICE_KEEP_DATA,
+         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/deployments.md#add-a-member-by-hand). " ADVICE_KEEP_DATA,
      .pod_advice = "The leader promotes it once it has caught up. " POD_SEE},
     /* Warns if the cluster refuses the doctor's login, its request for the member list, or its
      * request for `/metrics`. The other checks are then incomplete. */
@@ -363,7 +363,7 @@ const struct check checks_of_cluster[] = {
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`.",
      .pod_advice = "Set the Helm values backup.enabled and backup.location (docs/kubernetes.md)."},
-    /* Warns if the [off-host backups have a problem](../doctor.md#off-host-backups). It also warns
+    /* Warns if the [off-host backups have a problem](../backup.md#test-the-backups). It also warns
      * for one day after a gap in the archive, or after a lost or corrupt object was found. */
     {"offsite", .run = check_offsite,
      .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md).",

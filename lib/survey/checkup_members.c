@@ -22,7 +22,7 @@ static const char *advise_on_alarm(const struct survey_member *m)
                                           : fact_at(m->facts, M_ALARMS, "type=\"NOSPACE\"") > 0;
 
     if (!is_only_space || fact_at(m->facts, M_ALARMS, "type=\"CORRUPT\"") > 0)
-        return "CORRUPT: the member that the alarm names may have the right data, so replace none yet. Start any missing members, and a majority repairs the members that differ; if no majority agrees, see \"Divergence\" in docs/repair.md. If the alarm outlasts the repair, run `conclavectl alarm disarm`.";
+        return "CORRUPT: the member that the alarm names may have the right data, so replace none yet. Start any missing members, and a majority repairs the members that differ; if no majority agrees, see docs/emergencies.md#data-differs. If the alarm outlasts the repair, run `conclavectl alarm disarm`.";
     if (strcmp(facts_setting(m->facts, "quota-auto-compaction").text, "true") == 0)
         return "NOSPACE: " FREE_QUOTA " The alarm then ends by itself.";
     return "NOSPACE: " FREE_QUOTA
@@ -157,7 +157,7 @@ static void check_space(struct checkup *d, const struct survey_member *m)
            wal = (double)facts_disk_free(m->facts, "wal");
     double quota = fact(m->facts, M_QUOTA);
     double growth = has_quota(m) ? fmax(quota - fact(m->facts, M_DB_BYTES_IN_USE), 0) : 0;
-    /* The bounds of docs/storage.md: the keyspace at its quota, and the WAL with a spare segment. */
+    /* The bounds of docs/sizing.md: the keyspace at its quota, and the WAL with a spare segment. */
     double keyspace =
         has_quota(m) ? fmax(2 * quota + 128 * DOCTOR_MIB - fact(m->facts, M_DB_FILE_BYTES), 0) : 0;
     double needed = fmax(growth, keyspace) + 384 * DOCTOR_MIB;
@@ -259,7 +259,7 @@ static void count_settings(struct checkup *d)
 #define OF_METRICS .needs_metrics = true, .advice
 
 const struct check checks_of_members[] = {
-    /* Fails if the alarm NOSPACE or [CORRUPT](../repair.md#divergence) is active. The advice is for
+    /* Fails if the alarm NOSPACE or [CORRUPT](../emergencies.md#data-differs) is active. The advice is for
      * the one that is. */
     {"alarms", check_alarms, .needs_metrics = true},
     /* Warns if anonymous clients can [use v2 keys](../security.md#the-v2-api) although v3
@@ -268,7 +268,7 @@ const struct check checks_of_members[] = {
      OF_METRICS =
          "Enable v2 auth, and grant the role guest only what clients need. If none needs v2, "
          "add the v2 role conclave-closed, which keeps the keys."},
-    /* Fails while a member is being [repaired](../repair.md). It warns for
+    /* Fails while a member is being repaired. It warns for
      * {checkup_members.c: RECENT_S s} after a repair. */
     {"repairs", check_repairs,
      OF_METRICS = "That member found corruption. Check its log and its disk."},
@@ -297,23 +297,23 @@ const struct check checks_of_members[] = {
      * {share_failed %}. */
     {"quota", check_quota,
      OF_METRICS =
-         "Raise quota-backend-bytes if the disks have room, which loses nothing. Otherwise find the largest prefixes with `conclavectl top`, and delete keys that you do not need. Only a compaction frees their space, and it discards history (docs/storage.md)."},
+         "Raise quota-backend-bytes if the disks have room, which loses nothing. Otherwise find the largest prefixes with `conclavectl top`, and delete keys that you do not need. Only a compaction frees their space, and it discards history (docs/emergencies.md#space-quota-exceeded)."},
     /* Warns if a member's disk has less free space than [its files may still grow
-     * by](../storage.md#disk-space). It fails if less than {DOCTOR_FREE_BYTES_MIN bytes} is
+     * by](../sizing.md#hosts). It fails if less than {DOCTOR_FREE_BYTES_MIN bytes} is
      * free. */
     {"disk-space", check_space,
      OF_METRICS =
          "Free some space, for example with `conclave clean`, or lower quota-backend-bytes.",
      .pod_advice =
          "Enlarge the claim with `kubectl edit pvc CLAIM`, or lower quota-backend-bytes."},
-    /* Warns if a member keeps a [copy of a former keyspace](../repair.md#kept-keyspaces) or [Raft
-     * entries that were replaced](../repair.md#kept-entries). Conclave never deletes these files,
+    /* Warns if a member keeps a [copy of a former keyspace](diverged-data.md) or [Raft
+     * entries that were replaced](diverged-data.md). Conclave never deletes these files,
      * because they may contain writes that the cluster lacks. */
     {"kept-data", check_kept,
      OF_METRICS =
-         "That member has kept a copy of its earlier data. If removed members have run with old data, disks were rolled back, or data has differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it with `conclave clean` there.",
+         "That member has kept a copy of its earlier data. If removed members have run with old data, disks were rolled back, or data has differed, it may have writes that the cluster lacks (docs/reference/diverged-data.md). Otherwise delete it with `conclave clean` there.",
      .pod_advice =
-         "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it with " POD_CLEAN
+         "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/reference/diverged-data.md). Otherwise delete it with " POD_CLEAN
          "."},
     /* Warns if a certificate or its CA expires within {checkup_certificates.c: DAYS_MIN} days, and
      * fails once it has expired. Managed certificates are renewed automatically, so only `conclave

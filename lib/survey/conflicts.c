@@ -256,7 +256,7 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
                               fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
     if (c->is_uncertain)
         c->advice =
-            "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. If those members are lost and the other side is their rescue, this host switches by itself, which can take five minutes. To move this host to the other side, get a token there and run `conclave join` here, with this host's --proxy or --standby (docs/managed-clusters.md, After a split).";
+            "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. If those members are lost and the other side is their rescue, this host switches by itself, which can take five minutes. To move this host to the other side, get a token there and run `conclave join` here, with this host's --proxy or --standby (docs/emergencies.md#a-member-belongs-to-another-cluster).";
 }
 
 void subject_list_conflicts(const struct subject *subject)

@@ -348,8 +348,8 @@ bool trust_is_contested(const char *dir)
 const char *trust_contested_advice(const char *dir)
 {
     if (trust_file_exists(dir, TRUST_REGISTRY_FILE))
-        return "Decide which side has the right data. If it is this one, stop the former members for good, and run `conclave join --standby` here with a token of this side. Otherwise run `conclave leave` here, and join the other side (docs/managed-clusters.md).";
-    return "Decide which side has the right data, and get a token there. Then run `conclave join` here, with this host's --proxy or --standby (docs/managed-clusters.md).";
+        return "Decide which side has the right data. If it is this one, stop the former members for good, and run `conclave join --standby` here with a token of this side. Otherwise run `conclave leave` here, and join the other side (docs/emergencies.md#a-member-belongs-to-another-cluster).";
+    return "Decide which side has the right data, and get a token there. Then run `conclave join` here, with this host's --proxy or --standby (docs/emergencies.md#a-member-belongs-to-another-cluster).";
 }
 
 char *trust_describe_conflict(const char *dir)

@@ -19,7 +19,7 @@ int trust_take_way_back(const char *dir, const char *key, const json_t *request,
 /* What those members claimed when trust_take_way_back last declined to return, or NULL; free(). */
 char *trust_describe_conflict(const char *dir);
 #define TRUST_CONFLICT_ADVICE                                                                      \
-    "If this side has the right data, stop those members for good. Otherwise get a token from them, and run `conclave join` here, with this host's --proxy or --standby (docs/managed-clusters.md)."
+    "If this side has the right data, stop those members for good. Otherwise get a token from them, and run `conclave join` here, with this host's --proxy or --standby (docs/emergencies.md#a-member-belongs-to-another-cluster)."
 /* Whether the host cannot tell which side is the rightful one, and serves neither until it joins again. */
 bool trust_is_contested(const char *dir);
 const char *trust_contested_advice(const char *dir);

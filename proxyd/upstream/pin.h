@@ -1,6 +1,6 @@
 /*
  * The one cluster that a proxy serves, and the rules for choosing it. The rules are pure functions of
- * what the endpoints report; docs/proxies.md explains them.
+ * what the endpoints report; proxyd/upstream/README.md explains them.
  */
 #ifndef CONCLAVE_PROXYD_PIN_H
 #define CONCLAVE_PROXYD_PIN_H

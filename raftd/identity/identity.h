@@ -1,5 +1,5 @@
 /*
- * Enforces the model of docs/repair.md: which WAL this member may open, which peers are of its
+ * Enforces the model of raftd/identity/README.md: which WAL this member may open, which peers are of its
  * incarnation, and whether force-new-cluster acts. This object alone changes member/identity.
  *
  * Writes block. They happen during a start, or once in the life of a directory.

@@ -420,11 +420,11 @@ static const char *why_keep_former(const struct snap_receiver *in)
         return in->term != 0 && sender_may_lack_writes(in) ? ROLLBACK_IS_POSSIBLE_TEXT : "";
     if (differences_exist(in->args.differences))
         return "it was found to differ from another member's, and no majority had decided. It may be the "
-               "right one (docs/repair.md). Otherwise delete it with conclave clean";
+               "right one (docs/reference/diverged-data.md). Otherwise delete it with conclave clean";
     if (in->snapshots_received == 0 && in->comparison != PEER_COMPARISON_DONE &&
         in->args.began_with_original(in->args.user))
         return "neither it nor the received one has been compared since the upgrade. If the members differed "
-               "before, it may be the right one (docs/repair.md). Otherwise delete it with conclave clean";
+               "before, it may be the right one (docs/reference/diverged-data.md). Otherwise delete it with conclave clean";
     if (sender_may_lack_writes(in))
         return ROLLBACK_IS_POSSIBLE_TEXT;
     return "";

@@ -81,11 +81,11 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
     "the voters have changed while this member was behind. " FORK_ADVICE_TEXT
 #define FORK_ADVICE_TEXT                                                                           \
     "If removed members have run with old data meanwhile, it may have writes that the cluster "    \
-    "lacks (docs/repair.md). Otherwise delete it with conclave clean"
+    "lacks (docs/reference/diverged-data.md). Otherwise delete it with conclave clean"
 /* Why the keyspace is kept if the leader does not vouch for this member. */
 #define ROLLBACK_IS_POSSIBLE_TEXT                                                                  \
     "other members may have restarted while this one was behind. If they were rolled back, "       \
-    "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it with conclave clean"
+    "it may have writes that the cluster lacks (docs/reference/diverged-data.md). Otherwise delete it with conclave clean"
 
 /* A member whose log is proven to be of another history. */
 struct fork_peer {

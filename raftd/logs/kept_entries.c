@@ -184,9 +184,10 @@ int kept_entries_save(struct disk *disk, uint64_t first)
         unlink(tmp);
         return e;
     }
-    log_warn("the leader replaces the end of this member's log, whose requests are kept in %s. If "
-             "disks were rolled back, it may have writes that the cluster lacks (docs/repair.md). "
-             "Otherwise delete it with conclave clean",
-             path);
+    log_warn(
+        "the leader replaces the end of this member's log, whose requests are kept in %s. If "
+        "disks were rolled back, it may have writes that the cluster lacks (docs/reference/diverged-data.md). "
+        "Otherwise delete it with conclave clean",
+        path);
     return 0;
 }

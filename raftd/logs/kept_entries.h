@@ -1,4 +1,4 @@
-/* Saves the clients' requests in entries that a leader is about to replace (docs/repair.md, "Kept entries"). */
+/* Saves the clients' requests in entries that a leader is about to replace (docs/reference/diverged-data.md). */
 #ifndef CONCLAVE_RAFTD_LOGS_KEPT_ENTRIES_H
 #define CONCLAVE_RAFTD_LOGS_KEPT_ENTRIES_H
 

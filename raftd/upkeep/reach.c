@@ -106,7 +106,7 @@ static void tell_connection(const struct reach *re, uint64_t id, enum log_level 
 static void tell_up(const struct reach *re, struct link *l)
 {
     l->is_untold = false;
-    /* Start scripts wait for etcd's wording (docs/etcd-differences.md). */
+    /* Start scripts wait for etcd's wording (docs/reference/etcd-differences.md). */
     tell_connection(re, l->id, LOG_LEVEL_INFO, "connected to",
                     ": established TCP streaming connection with remote peer");
 }

@@ -172,7 +172,7 @@ def test_alerts_are_the_manuals():
     expect("the job", job, f"conclave/{NAMESPACE}/{NAME}")
     expect("the rules", [(rule["alert"], rule["expr"]) for rule in rules],
            [(rule["alert"], rule["expr"].replace('job=~"conclave.*"', f'job="{job}"')) for rule in original])
-    expect("advice for hosts", re.findall(r"systemctl|journalctl|LimitNOFILE|that host|Move the WAL|db.kept|backup --to", json.dumps(rules)), [])
+    expect("advice for hosts", re.findall(r"systemctl|journalctl|LimitNOFILE|that host|an SSD of its own|db.kept|backup --to", json.dumps(rules)), [])
 
 
 @options(needs=[*NEEDS, "packages:prometheus"])

@@ -63,7 +63,7 @@ class Scenario:
 
     @property
     def election_s(self):
-        """As docs/limits.md asks for the round trip."""
+        """As docs/sizing.md asks for the round trip."""
         return max(1, 10 * self.round_trip_s)
 
     @property

@@ -133,7 +133,7 @@ def test_returning_member_follows_a_leader_that_it_does_not_know():
 
 @options(network=True)
 def test_distant_members():
-    """With the settings that docs/limits.md asks for. A TLS connection takes three round trips."""
+    """With the settings that docs/sizing.md asks for. A TLS connection takes three round trips."""
     with Cluster(3, flags=["--heartbeat-interval", "600", "--election-timeout", "6000"], tls=True) as cluster:
         cluster.links.delay(0.6)
         cluster.start()

@@ -7,7 +7,7 @@ from tests.lib import Cluster, options, pb, until
 
 MIB = 1 << 20
 QUOTA = 16 * MIB
-DISK = 2 * QUOTA + 512 * MIB  # docs/limits.md
+DISK = 2 * QUOTA + 512 * MIB  # docs/sizing.md
 
 
 @options(namespaces=True, timeout_s=500)

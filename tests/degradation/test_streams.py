@@ -1,4 +1,4 @@
-"""A stream whose server stops ends in both ways that docs/membership.md gives. With neither, gRPC 1.51 hangs."""
+"""A stream whose server stops ends for a client that waits for readiness or has no retries. Otherwise gRPC 1.51 hangs."""
 
 import contextlib
 import socket

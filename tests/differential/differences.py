@@ -2,7 +2,7 @@
 
 A row of BEFORE sees an Exchange before it is sent. It may predict Conclave's outcome, so that etcd is not asked, or give
 etcd an equivalent request. A row of AFTER sees two outcomes that differ, and removes one narrow difference.
-A row returns whether it has applied. "Listed" means docs/etcd-differences.md, or the details that it links to.
+A row returns whether it has applied. "Listed" means docs/reference/etcd-differences.md, or the details that it links to.
 """
 
 import itertools

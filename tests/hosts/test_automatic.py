@@ -1,4 +1,4 @@
-"""auto-membership with the units, as docs/membership.md describes it: the loss of a majority, and an old disk."""
+"""auto-membership with the units, as docs/reference/settings.md describes it: the loss of a majority, and an old disk."""
 
 from tests.hosts import machines
 from tests.hosts.admin import CONFIG, voters

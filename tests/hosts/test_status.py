@@ -251,7 +251,7 @@ def status_needs_no_quorum(s):
     s.n1.sh("conclave status", status=2)
     took = time.monotonic() - start
     # n2 gets the same advice, and two rescues would split the cluster.
-    expect_advice_without_rescue(s.n1, "Recover from quorum loss")
+    expect_advice_without_rescue(s.n1, "emergencies.md#no-quorum")
     s.n1.sh("conclave rescue --yes --expel n2")
     s.n1.sh("conclavectl --admin put rescued yes")
     return f"it took {took:.1f} s"

@@ -22,7 +22,7 @@ from tests.server.deployment import PROXY_MODES, Deployment
 from tests.server.faults import FAULTS
 from tests.server.orderly import CallFailed, now
 
-MEMORY_MB_MAX = 2 * 128 + 128  # twice response-budget-bytes (docs/limits.md), and the rest of a daemon
+MEMORY_MB_MAX = 2 * 128 + 128  # twice response-budget-bytes (docs/reference/limits.md), and the rest of a daemon
 FREEZE_S = 1  # If this process is not scheduled for so long, the daemons' timers may have fired too.
 SLOW_HASH = "$2b$10$swEdZ5u7HIlvDglEAx./cenGQyskEYXPCvlMdcdTjdGzE3mIAZBCy"  # bcrypt of careless.PASSWORD at the default cost
 SETTINGS = {"enable-v2": "true", "auth-token-ttl": 2, "bcrypt-cost": 4, "unsafe-no-fsync": "true",

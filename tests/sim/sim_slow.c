@@ -25,7 +25,7 @@ void slow_draw(struct sim *s)
     w->on = true;
     if (sim_chance(s, 650))
         w->fsync_max_us = draw_up_to(s, 200 * MS, FSYNC_MAX_US);
-    if (sim_chance(s, 350)) { /* with the settings that docs/limits.md asks for */
+    if (sim_chance(s, 350)) { /* with the settings that docs/sizing.md asks for */
         s->heartbeat_ms = (uint32_t)draw_up_to(s, 100, ROUND_TRIP_MAX_MS);
         s->election_ms = 10 * s->heartbeat_ms;
         w->round_trip_us = (uint64_t)s->heartbeat_ms * MS;

@@ -18,7 +18,7 @@ def keep_data_on_disk():
 
 
 def allowed_mb(in_use_mb):
-    """The promise of docs/storage.md."""
+    """The promise of docs/sizing.md."""
     return 2 * in_use_mb + SLACK_MB
 
 

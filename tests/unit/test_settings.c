@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
 

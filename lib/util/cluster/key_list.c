@@ -147,7 +147,7 @@ int key_list_read(const struct key_list_file *f, struct buf *ret, char **ret_err
         *ret_error =
             xasprintf("%s. " KEY_LIST_ADVICE
                       "; an empty list could admit removed hosts. If this error remains, "
-                      "compare it with %s" KEY_LIST_COPY_SUFFIX " (docs/managed-clusters.md)",
+                      "compare it with %s" KEY_LIST_COPY_SUFFIX " (docs/reference/files.md)",
                       why, f->path);
     else if (r < 0)
         *ret_error = TAKE(why);

@@ -1,4 +1,4 @@
-"""The rules of docs/repair.md: incarnations, force-new-cluster, removal, and WALs of other keyspaces."""
+"""The rules of raftd/identity/README.md: incarnations, force-new-cluster, removal, and WALs of other keyspaces."""
 
 import os
 import re

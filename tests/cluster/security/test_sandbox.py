@@ -1,4 +1,4 @@
-"""The installed daemons run in their sandboxes (docs/security.md)."""
+"""The installed daemons run in their sandboxes (lib/sandbox/README.md)."""
 
 import contextlib
 import glob

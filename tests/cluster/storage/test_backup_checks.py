@@ -1,4 +1,4 @@
-"""Snapshots whose SHA-256 and structure are right, but whose contents are not: docs/backup.md, "Verification"."""
+"""Snapshots whose SHA-256 and structure are right, but whose contents are not."""
 
 import hashlib
 import os

@@ -1,4 +1,4 @@
-"""The quota, early compaction and slow readers: the promises of docs/storage.md."""
+"""The quota, early compaction and slow readers: the promises of docs/sizing.md."""
 
 import math
 import os
