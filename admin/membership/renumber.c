@@ -61,7 +61,7 @@ static int check_host(const struct managed *m)
 {
     if (!m->is_enrolled || !m->settings.is_managed)
         return admin_fail("this command is for a host with managed certificates and a "
-                          "configuration; for other members, use conclavectl member update");
+                          "configuration; other members need their peer URLs changed by hand");
     if (m->host.is_removed)
         return admin_fail("%s was removed from the cluster, and has to join again", m->host.name);
     if (!m->host.is_secured)

@@ -151,7 +151,7 @@ static int check_member(const struct secure_host *h, const struct etcd_member *m
         return admin_fail("each member needs a name and a host of its own: %s", why);
     if (secure_port_in_url(peers) != h->peer_port || secure_client_port(clients) != h->client_port)
         return admin_fail("all members need the same ports, but %s has %s and %s, and this host "
-                          "%u and %u. Move it first, with conclavectl member update",
+                          "%u and %u. Change its ports and its peer URL first",
                           name, clients, peers, h->client_port, h->peer_port);
     return 0;
 }
