@@ -85,6 +85,7 @@ def cluster_is_healthy(s):
 
 
 def deletion_is_undone(s):
+    s.as_shop("del --prefix /shop/")
     as_shop = {"instead": [s.app], "before": f"export ETCDCTL_USER=shop:{PASSWORD}"}
     said = s.book.follow("Undo a mistake", 0, **as_shop)
     deletions = dict(re.findall(r'UTC +(?=\d+ +delete +"(.*)")(\d+)', said))
