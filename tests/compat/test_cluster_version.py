@@ -4,8 +4,9 @@ import json
 import os
 from pathlib import Path
 
-from tests.cluster.shared.backups import backup, restore
+from tests.cluster.shared.backups import backup, must, restore
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, leave_behind
+from tests.cluster.shared.host_status import site
 from tests.compat.restarts import expect_agreement, restart_as
 from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
 from tests.lib.cluster import Member
@@ -69,16 +70,26 @@ def test_waits_for_an_absent_member_and_lasts() -> None:
         for member in one, two:
             member.wait_state("serving")
         leave_behind(late, one, two)
-        expect("the versions without the third member", [version_at(one), version_at(two)], [(4, 4)] * 2)
-        expect("who holds it back", holders(one), [f"{late.id:x}"])
+        expect_version(4, one, two)
+        until("the absent member holds it back", lambda: holders(one) == [f"{late.id:x}"])
         late.start()
         expect_version(5, one, two, late)
-        expect("who holds it back afterwards", holders(one), [])
+        until("nobody holds it back", lambda: holders(one) == [])
         # Without a quorum nobody can commit it again, so it has to come from the keyspace.
         cluster.stop()
         one.launch()
         one.wait_state("no-quorum", "cut-off", "in-doubt")
-        expect("the version after a restart", version_at(one), (5, 5))
+        expect_version(5, one)
+
+
+@options(**OURS)
+def test_status_names_who_holds_it_back(target: Target) -> None:
+    with site(target, 3) as cluster:
+        one, two, _ = cluster.members
+        for host in one, two:
+            host.launch()
+        one.wait_healthy()
+        expect_in("the cluster version stays at 4 until this release runs on ", must(1, "", *one.command("status", "--timeout=30s")))
 
 
 @options(**OURS)
@@ -102,8 +113,8 @@ def test_a_downgrade_is_possible_until_it_rises() -> None:
         for leader in old, one:
             cluster.move_leader(leader)
             write_everywhere(*cluster.members)
-        expect("the versions", [version_at(one), version_at(two)], [(4, 4)] * 2)
-        expect("who holds it back", holders(one), [old.name])
+        expect_version(4, one, two)
+        until("the old member holds it back", lambda: holders(one) == [old.name])
         restart_as(two, previous(), crash=True)
         restart_as(two, cluster.target)
         restart_as(old, cluster.target)
