@@ -4,6 +4,8 @@
  * Criterion counts a test as passed if its process exits with status 0, although the rest of the
  * test has then not run. Here such an exit becomes a crash.
  */
+#include <criterion/criterion.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -44,6 +46,21 @@ void __wrap__exit(int status)
 void __wrap__Exit(int status)
 {
     __wrap__exit(status);
+}
+
+void unit_report_failure(const char *file, int line, char *fallback, const char *format, ...)
+{
+    struct criterion_assert_stats stats = {.file = file, .line = (unsigned int)line};
+    char *message = NULL;
+    va_list args;
+
+    va_start(args, format);
+    cr_vasprintf(&message, format, args);
+    va_end(args);
+    stats.message = message != NULL && message[1] != '\0' ? message + 1 : fallback;
+    criterion_send_assert(&stats);
+    cr_asprintf_free(message);
+    cr_asprintf_free(fallback);
 }
 
 /* Criterion also starts libgit2 for each test, which parses all CA certificates of the system. That

@@ -9,7 +9,7 @@ import re
 import subprocess
 import tempfile
 
-from tests.lib import TESTS, TOP, Failure, expect, options
+from tests.lib import TESTS, TOP, Failure, expect, expect_in, options
 from tests.lib.definition import report_part, report_skipped_part
 from tests.lib.places import ASAN_BUILD, GCC_BUILD
 from tests.lib.runner.process import Timeout
@@ -136,3 +136,15 @@ def test_early_exit_is_a_failure():
         results, _, error = run(GCC_BUILD, "exits", f"exits/{name}", PLANTED)
         expect(f"whether {name} has passed", name in results and results[name][0], may_pass)
         expect(f"whether its program has passed: {error}", not error, may_pass)
+
+
+@options(name="failed-assertions-are-reported", needs=[f"gcc:{PLANTED}"],
+         covers=["tests/unit/criterion_support.c", "tests/unit/include/criterion/criterion.h"])
+def test_failed_assertions_are_reported():
+    for name, messages in {"after_a_failed_assertion": ["the sum is 2"],
+                           "after_failed_expectations": ["stdout is not null", '("one") == ("two")']}.items():
+        results, _, error = run(GCC_BUILD, "exits", f"exits/{name}", PLANTED)
+        expect(f"whether {name} has passed", results[name][0], False)
+        expect(f"whether it went on and crashed: {error}", "CRASH" in error, False)
+        for message in [*messages, "planted/exits.c:"]:
+            expect_in(message, error)
