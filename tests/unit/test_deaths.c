@@ -13,6 +13,7 @@ enum { LIFE_MS = 2000 };
 static char log_path[] = "/tmp/test_deaths-XXXXXX";
 static struct deaths deaths;
 static uint64_t now_ms = 1000000;
+static int line_count; /* at the last call of lines() */
 
 static void open_log(void)
 {
@@ -47,14 +48,14 @@ static int lines(char *ret_last, size_t size)
     while (fgets(ret_last, (int)size, f) != NULL)
         n++;
     fclose(f);
-    return n;
+    return line_count = n;
 }
 
 /* True: it was told. */
 static bool dies(int wait_status, const char *last_words)
 {
     char last[2048];
-    int before = lines(last, sizeof(last));
+    int before = line_count;
     bool was_quiet = deaths_is_pause(&deaths, now_ms);
 
     now_ms += LIFE_MS;

@@ -91,7 +91,8 @@ struct world {
 
 static void key_name(unsigned int key, char out[8])
 {
-    snprintf(out, 8, "k%02u", key % 100);
+    /* With snprintf(), this would be half of the models' time. */
+    memcpy(out, (char[]){'k', (char)('0' + key / 10 % 10), (char)('0' + key % 10), '\0'}, 4);
 }
 
 static bool wants(const struct client *c, const struct happened *e)
