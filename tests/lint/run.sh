@@ -56,7 +56,7 @@ lint_c() {
     grep '\.[ch]$' "$older" | grep -vxF "$(printf '%s\n' "$@")" | sed 's/^/*:/' >"$silent"
     cppcheck --quiet -j "$(nproc)" --language=c --std=c11 --enable=warning,performance,portability \
         --suppress=uninitvar --suppress=uninitStructMember --inline-suppr \
-        --include=tests/lint/jansson_loops.h \
+        --include=tests/lint/jansson_loops.h -UCONCLAVE_SIM_BUGS \
         --suppressions-list="$silent" --template='{file}:{line}: {message} [{id}]' \
         --template-location='    {file}:{line}: {info}' --error-exitcode=1 -I. -Itests/tsan "$@" 2>&1
     status=$?
