@@ -12,7 +12,7 @@ check_PROGRAMS =
 TESTS =
 BUILT_SOURCES = install_dirs.h
 CLEANFILES = install_dirs.h
-EXTRA_DIST = README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md run packages.txt tests/build.sh
+EXTRA_DIST = README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md run packages.txt tests/build.sh tests/build.mk
 
 # In a header and not among the flags, so that ccache knows an object of another prefix again.
 install_dirs.h: Makefile

@@ -65,18 +65,21 @@ compiler() {
 
 generate_configure() {
     if [ ! -x "$top/configure" ] || [ "$top/configure.ac" -nt "$top/configure" ]; then
-        (cd "$top" && autoreconf -fi)
+        (cd "$top" && autoreconf -i)
     fi
 }
 
-# configure_in DIR CC CFLAGS [OPTION...] : once, and again when the options changed
+# configure_in DIR CC CFLAGS [OPTION...] : once, and from scratch when the options changed
 configure_in() {
     local dir=$1 cc=$2 cflags=$3 wanted
     shift 3
     generate_configure || return 1
+    set -- --disable-dependency-tracking "$@" # tests/build.mk does that
     wanted="$cc|$cflags|$*"
     if [ "$(cat "$dir/.configured" 2>/dev/null)" != "$wanted" ]; then
+        [ ! -e "$dir/.configured" ] || rm -rf "$dir"
         mkdir -p "$dir"
+        ln -sfr "$top/tests/build.mk" "$dir/GNUmakefile"
         (cd "$dir" && "$top/configure" -q CC="$cc" CFLAGS="$cflags" "$@") || return 1
         echo "$wanted" >"$dir/.configured"
     fi

@@ -26,9 +26,8 @@ need_packages() {
     generate_configure >build/autoreconf.log 2>&1 || { cat build/autoreconf.log && false; }
 }
 
-# make_in DIR TARGET... : The targets all and install start another make, so nothing may be built next to them. An unchanged
-# program is not installed again: another run may use it. The unit tests' own code is built in the quickest way that still
-# guards its buffers, and their many programs are linked by the quicker linker if there is one.
+# make_in DIR TARGET... : The targets all and install start another make, so nothing may be built next to them.
+# The many unit programs are linked by the quicker linker if there is one.
 make_in() {
     local dir=$1 target programs=() wholes=() linker=
     shift
@@ -38,17 +37,7 @@ make_in() {
     done
     for target in built-sources "${wholes[@]}" "${programs[*]}"; do
         # shellcheck disable=SC2086
-        [ -z "$target" ] || make -s -C "$dir" -j"$(nproc)" -f Makefile -f - INSTALL='/usr/bin/install -C' \
-            UNIT_LINKER=$linker $target <<'EOF'
-built-sources: $(BUILT_SOURCES)
-check-programs: $(check_PROGRAMS)
-QUICK_ASAN = -fno-sanitize=undefined -fno-sanitize-address-use-after-scope --param asan-instrumentation-with-call-threshold=0
-tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
-tests/unit/test_%.o: CFLAGS += $(if $(findstring -fsanitize=,$(AM_CFLAGS)),$(QUICK_ASAN))
-# It tests inline functions, so they need UBSan there.
-tests/unit/test_util.o: QUICK_ASAN =
-tests/unit/%: private LDFLAGS += $(UNIT_LINKER)
-EOF
+        [ -z "$target" ] || make -s -C "$dir" -j"$(nproc)" UNIT_LINKER=$linker $target
     done
 }
 
@@ -66,10 +55,10 @@ need_asan() { # TARGET...
     make_in build/check-asan "$@"
 }
 
-# Nothing of these builds is run. clang's warnings do not depend on its optimizer, and gcc has some only without one.
-need_unoptimized() { # COMPILER
-    configure_in "$top/build/check-$1-O0" "$(compiler "$1")" "-O0" --enable-werror
-    make_in "build/check-$1-O0" all check-programs
+# Nothing of these builds is run. clang's warnings do not depend on its optimizer, but gcc's do.
+need_warnings() { # COMPILER LEVEL
+    configure_in "$top/build/check-$1$2" "$(compiler "$1")" "$2" --enable-werror
+    COLD='' make_in "build/check-$1$2" all check-programs
 }
 
 need_libfuzzer() { # TARGET...

@@ -39,6 +39,10 @@ def run_serves(top):
         expect("the value", client.get("key")[0].value, b"value")
     run.send_signal(signal.SIGINT)
     expect("its status after Ctrl-C", run.wait(60), -signal.SIGINT)
+    programs = top / "build/root/libexec/conclave"
+    expect("what it has built", sorted(path.name for path in programs.iterdir() if not path.is_symlink()), ["gatewayd", "raftd", "stored"])
+    expect_in("Usage", subprocess.check_output([top / "build/root/bin/conclave", "status", "--help"], text=True))
+    expect("whether its first use has built conclave-admin", not (programs / "conclave-admin").is_symlink())
 
 
 class Shell:

@@ -28,12 +28,18 @@ def test_linters_find_planted_faults():
 
 @options(name="clang", needs=["packages:clang"], timeout_s=1800)
 def test_clang():
-    succeeds(TESTS / "needs.sh", "unoptimized", "clang")
+    succeeds(TESTS / "needs.sh", "warnings", "clang", "-O0")
 
 
 @options(name="unoptimized", needs=(), timeout_s=1800)
 def test_unoptimized():
-    succeeds(TESTS / "needs.sh", "unoptimized", "gcc")
+    succeeds(TESTS / "needs.sh", "warnings", "gcc", "-O0")
+
+
+@options(name="optimized", needs=(), timeout_s=1800)
+def test_optimized():
+    """The usual build optimizes some folders less than the packages do."""
+    succeeds(TESTS / "needs.sh", "warnings", "gcc", "-O2")
 
 
 @options(name="dependencies", needs=["gcc:all"])
