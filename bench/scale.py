@@ -6,8 +6,8 @@
     bench/scale.py --conclave PREFIX cluster    # three members of 4 GB; the leader is killed and a member repaired
     bench/scale.py --conclave PREFIX join       # a new member of 16 GB, beside 5,000 updates a second
 
-Run it from the build directory. The scenarios need 58, 9, 44 and 42 GB of disk space, and
-bench/README.md describes them. The exit status is 1 if a target is missed. A scenario that is
+Run it from the build directory. The scenarios need 58, 9, 44 and 42 GB of disk space.
+The exit status is 1 if a target is missed. A scenario that is
 scaled down with --keys, --rate or --seconds counts as a missed target.
 
 It prints a line every ten seconds. Two controls stand next to each latency: how late a 5 ms timer
