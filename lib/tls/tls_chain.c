@@ -14,13 +14,14 @@
  *   common name           Name constraints do not take it for a host.     NEVER_CHECK_SUBJECT
  *   short wildcard        "*.etcd" and "*.my_zone.test" match.            tls_cert_is_for
  *
- * check_cert and check_wildcards also refuse what etcd refuses for security, and OpenSSL does not.
+ * check_cert and check_excluded also refuse what etcd refuses for security, and OpenSSL does not.
  */
 #include "lib/tls/tls_internal.h"
 
 #include <assert.h>
 #include <openssl/err.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -136,18 +137,27 @@ static bool check_cert(struct search *s, X509 *cert, bool is_ca)
                                     : "is not made for clients (extendedKeyUsage: clientAuth)"));
 }
 
-/* OpenSSL compares a wildcard literally with the excluded names, although it may stand for one. */
-static bool check_wildcards(struct search *s, X509 *ca)
+static void note_final_dot(void *user, const char *name, bool is_address)
+{
+    *(bool *)user |= *name != '\0' && name[strlen(name) - 1] == '.';
+}
+
+/* OpenSSL compares names literally with the excluded ones, although a wildcard may stand for one, and a
+ * final dot leads to the same host. */
+static bool check_excluded(struct search *s, X509 *ca)
 {
     NAME_CONSTRAINTS *c = X509_get_ext_d2i(ca, NID_name_constraints, NULL, NULL);
-    bool is_excluded = false;
+    bool is_excluded = false, has_final_dot = false;
 
+    if (c != NULL)
+        tls_cert_each_name(s->leaf, note_final_dot, &has_final_dot);
     for (int i = 0; c != NULL && !is_excluded && i < sk_GENERAL_SUBTREE_num(c->excludedSubtrees);
          i++) {
         const GENERAL_NAME *base = sk_GENERAL_SUBTREE_value(c->excludedSubtrees, i)->base;
 
         is_excluded = base->type == GEN_DNS &&
-                      tls_cert_is_for(s->leaf, (const char *)ASN1_STRING_get0_data(base->d.ia5));
+                      (has_final_dot ||
+                       tls_cert_is_for(s->leaf, (const char *)ASN1_STRING_get0_data(base->d.ia5)));
     }
     NAME_CONSTRAINTS_free(c);
     return !is_excluded || refuse_for_openssl(s, s->leaf, X509_V_ERR_EXCLUDED_VIOLATION);
@@ -217,7 +227,7 @@ static bool run(struct search *s, X509_STORE_CTX *attempt, int *ret_depth)
         X509 *ca = sk_X509_value(chain, i);
 
         *ret_depth = i;
-        if (!check_cert(s, ca, true) || (is_verified && !check_wildcards(s, ca)))
+        if (!check_cert(s, ca, true) || (is_verified && !check_excluded(s, ca)))
             return false;
     }
     *ret_depth = MIN(MAX(depth, 0), top);

@@ -48,6 +48,7 @@ KNOWN = [
     ({0: "critical-unknown"}, "unhandled critical extension, 1.2.3.4"),
     ({0: "similar-host", 2: "permit-domain"}, NOT_PERMITTED),
     ({0: "wildcard", 1: "exclude-host"}, NOT_PERMITTED),
+    ({0: "final-dot", 1: "exclude-host"}, NOT_PERMITTED),
     ({1: "named-ca", 2: "permit-domain"}, f'1" {NOT_PERMITTED}'),
     ({0: "other-policy", 1: "require-policy-0 policy"}, "no policy that its chain allows"),
     ({1: "version-1-with-extensions"}, '1" has extensions, but is not of version 3'),
