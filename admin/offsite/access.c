@@ -113,6 +113,9 @@ int access_set_recipients(json_t *settings, const char *text)
             continue;
         if (pack_check_recipient(key, &e) < 0)
             return admin_fail_usage("%s takes a public key of age or SSH: %s", flag, e.text);
+        if (pack_has_key_in_comment(key))
+            return admin_fail_usage(
+                "%s takes one key on a line; shorten a comment that looks like another", flag);
         texts_add(&pool, &recipients, key);
     }
     if (recipients.count == 0)

@@ -273,6 +273,14 @@ struct source *pack(struct source *in, const struct pack_options *o, struct io_e
     return age_start(in, argv, BYTES_EMPTY, e);
 }
 
+bool pack_has_key_in_comment(const char *recipient)
+{
+    const char *data = strpbrk(recipient, " \t");
+    const char *comment = data != NULL ? strpbrk(data + strspn(data, " \t"), " \t") : NULL;
+
+    return comment != NULL && (strstr(comment, "age1") != NULL || strstr(comment, "AAAA") != NULL);
+}
+
 int pack_check_recipient(const char *recipient, struct io_error *e)
 {
     const struct pack_options o = {.recipients = &recipient, .recipient_count = 1};
@@ -285,15 +293,13 @@ bool pack_is_own_recipient(const char *recipient, struct bytes identity)
 {
     const struct pack_options o = {.recipients = &recipient, .recipient_count = 1};
     CLEANUP(source_freep) struct source *s = NULL;
-    const char *data = strpbrk(recipient, " \t"), *comment;
     struct io_error e;
 
     /* A plugin's recipient has the form age1NAME1DATA, and DATA never has a 1. */
     if (starts_with(recipient, "age1") && strchr(recipient + strlen("age1"), '1') != NULL)
         return false;
     /* A member of 0.4.0 also encrypts to a key in the comment of an SSH key. */
-    if (data != NULL && (comment = strpbrk(data + strspn(data, " \t"), " \t")) != NULL &&
-        (strstr(comment, "age1") != NULL || strstr(comment, "AAAA") != NULL))
+    if (pack_has_key_in_comment(recipient))
         return false;
     s = pack(source_of_bytes(BYTES_LIT("probe")), &o, &e);
     if (s != NULL)

@@ -17,6 +17,8 @@ struct pack_options {
 
 /* Has age try the key. The error never quotes it, because it may be a private one. 0 or -1. */
 int pack_check_recipient(const char *recipient, struct io_error *e);
+/* Whether a second key seems to follow an SSH key. age would ignore it. */
+bool pack_has_key_in_comment(const char *recipient);
 /* Whether `identity`, from pack_read_identity, decrypts what is encrypted to the recipient. False for the
  * recipient of a plugin, which is not tried. */
 bool pack_is_own_recipient(const char *recipient, struct bytes identity);

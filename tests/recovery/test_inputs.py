@@ -72,7 +72,8 @@ def test_age_judges_the_keys():
         withdrawn = ssh_key(h.root / "other")
         ssh, age, other = ((h.root / name).read_text() for name in ("a", "key", "other"))
         for text, cause in ((f"# {c}", "takes a public key"), (c[:-1], "malformed recipient"), (f"{c},{d}", "age cannot encrypt"), (age, "is a private key"),
-                            (ssh, "is a private key"), (f"{a} {age.split()[-1]}", "is a private key"), (age[-50:], "unknown recipient type")):
+                            (ssh, "is a private key"), (f"{a} {age.split()[-1]}", "is a private key"), (age[-50:], "unknown recipient type"),
+                            (f"{a} {c}", "one key on a line"), (f"{a} {b}", "one key on a line")):
             said = h.run("backup", "--to", location, f"--encrypt-to={text}", status=2)
             expect(said, (cause in said, age[-30:-10] in said, h.settings_file.exists(), location.exists()), (True, False, False, False))
         h.run("backup", "--to", location, "--encrypt-to", f"\ufeff# {withdrawn}\r\n\r\n{a}\r\n{c}\n{b}\n{a}", "--encrypt-to", d)
