@@ -11,6 +11,7 @@
 #include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/util/cluster/hosts.h"
+#include "lib/datadir/format.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/drift.h"
 #include "lib/util/fs/same_file.h"
@@ -124,12 +125,19 @@ int member_data_check_unused(const char *data_dir)
 int member_data_move_aside(const char *data_dir, const char *wal_dir)
 {
     CLEANUP(closep) int lock = -1;
+    int r;
 
     /* The WAL goes first, since wal-dir may be inside member/. */
     if (lock_data(data_dir, &lock) < 0 ||
         (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0))
         return -1;
-    return move_aside(data_dir, DATADIR_TOP);
+    if (move_aside(data_dir, DATADIR_TOP) < 0)
+        return -1;
+    /* Without the data, the directory belongs to no cluster version. */
+    r = datadir_format_read(data_dir) > DATADIR_FORMAT_INITIAL
+            ? datadir_format_write(data_dir, DATADIR_FORMAT_INITIAL)
+            : 0;
+    return r < 0 ? admin_fail_path(data_dir, r) : 0;
 }
 
 int member_data_set_aside(const char *data_dir, const char *wal_dir)

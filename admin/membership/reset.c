@@ -137,6 +137,10 @@ static int reset_data(const struct ctl_args *args)
         return admin_fail_usage("--new-cluster and --keyspace exclude each other");
     if (member_dirs_choose(&pool, args, &dirs) < 0)
         return -1;
+    if (!is_new && access(dirs.data, F_OK) < 0)
+        return admin_fail("there is no directory %s that this user can read", dirs.data);
+    if (member_data_check_dir(dirs.data) < 0)
+        return -1;
     if (member_data_is_locked(dirs.data, dirs.wal))
         return admin_fail("a member or proxy runs on %s; stop it first", dirs.data);
     is_used = datadir_use_of(dirs.data) != DATADIR_UNUSED || wal_dir_has_segments(dirs.wal);
@@ -170,7 +174,9 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "with --data-dir: also let this host bootstrap a cluster again"},
+    /* It is safe only if the WAL is complete, so only raftd's error names it, which has checked that. */
     {.name = "keyspace",
+     .hidden = true,
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "with --data-dir: keep the WAL, from which the keyspace is then rebuilt"},

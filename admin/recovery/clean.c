@@ -70,7 +70,7 @@ static void print_list(struct arena *pool, const struct old_data *old, const str
                item->description, item->in_use != NULL ? "; in use: " : "",
                item->in_use != NULL ? item->in_use : "");
     if (has_only_copy && args->argc == 0)
-        puts("What may be the only copy of some writes is deleted only if you name it.");
+        puts("What may be the only copy of some writes is deleted only by `conclave clean NAME`.");
     fflush(stdout);
 }
 

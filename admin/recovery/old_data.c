@@ -94,14 +94,10 @@ static bool is_of_migration(const char *name)
 }
 
 /* Whether the cluster is known to have all of it. */
-static bool is_redundant(const struct member_dirs *dirs, const char *path, const char *name)
+static bool is_redundant(const struct member_dirs *dirs, const char *name)
 {
-    bool has_data = datadir_has_data(dirs->data, dirs->wal);
-
-    if (is_of_migration(name))
-        return has_data && !datadir_has(dirs->data, DATA_MEMBER "/" DATA_UNCOMPARED);
-    return (starts_with(name, DATA_REPLACED) || starts_with(name, DATA_FORMER_LEARNER)) &&
-           (has_data || datadir_has(dirs->data, DATA_PROXY)) && !member_dir_has_old_data(path);
+    return is_of_migration(name) && datadir_has_data(dirs->data, dirs->wal) &&
+           !datadir_has(dirs->data, DATA_MEMBER "/" DATA_UNCOMPARED);
 }
 
 static bool contains(const char *path, const char *dir)
@@ -152,7 +148,7 @@ static int add(struct search *s, const char *dir, const char *name, const char *
     if (r < 0 && r != -EXDEV)
         return admin_fail_path(item.path, r);
     item.in_use = r < 0 ? "a file system is mounted there" : why_in_use(s->dirs, item.path, name);
-    item.may_be_only_copy = !S_ISDIR(item.st.st_mode) || !is_redundant(s->dirs, item.path, name);
+    item.may_be_only_copy = !S_ISDIR(item.st.st_mode) || !is_redundant(s->dirs, name);
     *POOL_PUSH(s->pool, s->found.items, s->found.count) = item;
     return 0;
 }

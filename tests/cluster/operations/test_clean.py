@@ -10,9 +10,9 @@ from tests.cluster.shared.backups import must
 from tests.cluster.shared.host_status import site
 from tests.lib import expect, expect_in, options
 
-REDUNDANT = ["etcd-20270101-120000", "former-learner", "replaced-member"]
+REDUNDANT = ["etcd-20270101-120000"]
 PRECIOUS = ["before-restore-1", "etcd-3.5-1.bak", "member/db.corrupt.2", "member/db.kept-a", "member/entries.kept-1-2-3",
-            "member/wal/corrupt", "replaced-member.2", "set-aside-a"]
+            "member/wal/corrupt", "former-learner", "replaced-member", "replaced-member.2", "set-aside-a"]
 
 
 def make(top, *names):
@@ -52,7 +52,7 @@ def test_only_copies_have_to_be_named(target):
             expect_in("is none of the names", run(host.command("clean", "--yes", "set-aside-a", name), 1))
         expect_in("--data-dir is missing or empty", run(host.command("clean", "--yes", "--data-dir="), 2))
         expect("what the refusals have left", listed(host).keys(), items.keys())
-        expect_in("Deleted 3 of 12", run(host.command("clean", "--yes")))
+        expect_in("Deleted 1 of 12", run(host.command("clean", "--yes")))
         expect("what is left", set(listed(host)), precious)
         expect("all is deleted by name", all(item["deleted"] for item in listed(host, "--yes", *precious).values()))
         expect("what is left at last", listed(host), {})
@@ -74,6 +74,7 @@ def test_what_is_in_use_stays(target):
         expect_in("a restore has not finished", run(host.command("clean", "--yes", "before-restore-1"), 1))
         expect_in("the migration has not finished", run(host.command("clean", "--yes")))
         expect_in("The old data is kept", run(host.command("reset", f"--data-dir={top}")))
+        expect("the format without data", (top / "format").read_text(), "4\n")
         aside, = top.glob("set-aside-*")
         expect("without live data, all may be the only copy", [item["only_copy"] for item in listed(host).values()], [True] * 3)
         record = Path(host.dir, "etc/conclave/adoption.json")
@@ -85,6 +86,16 @@ def test_what_is_in_use_stays(target):
         host.file.write_text(host.file.read_text().replace(f"data-dir: {top}", f"data-dir: {aside}"))
         host.start()
         expect_in("a member uses it", run(host.command("clean", "--yes", f"--data-dir={top}", aside.name), 1))
+
+
+def test_reset_refuses_a_mistyped_directory(target):
+    with site(target, 1).start() as cluster:
+        host, = cluster.members
+        host.stop()
+        make(host.dir, "other/member", "other/letters")
+        for path, cause in (f"{host.data_dir}x", "there is no directory"), (f"{host.data_dir}/member", "contains"), (f"{host.dir}/other", "contains letters"):
+            expect_in(cause, run(host.command("reset", f"--data-dir={path}"), 1))
+        expect("the other directory's files", Path(host.dir, "other/member/file").exists())
 
 
 @options(namespaces=True)
