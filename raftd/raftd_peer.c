@@ -361,7 +361,8 @@ static void tell_members(void *user, struct buf *head, struct buf *body)
                 consensus_status(r->consensus)->leader, term, index);
 }
 
-static char *on_spare(void *user, struct bytes peer_urls, struct bytes cluster_name)
+static char *on_spare(void *user, struct bytes peer_urls, struct bytes cluster_name,
+                      unsigned int version)
 {
     struct raftd *r = user;
     const struct admission rules = {.members = membership_members(r->membership),
@@ -370,6 +371,9 @@ static char *on_spare(void *user, struct bytes peer_urls, struct bytes cluster_n
                                     .hosts = r->self.conf->standby_hosts};
     char *refusal = admission_check(&rules, peer_urls, cluster_name);
 
+    if (refusal == NULL && version < r->self.cluster_version)
+        refusal =
+            xstrdup("its release does not support this cluster's version: upgrade that standby");
     healer_on_offer(r->healer, peer_urls, refusal, self_now_ms(&r->self));
     return refusal;
 }

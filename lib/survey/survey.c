@@ -323,6 +323,11 @@ static void conclude_version(struct survey *s)
                 ? fact_count(m->facts, M_CLUSTER_VERSION_MAX) < highest || m->state == STATE_CUT_OFF
                 : m->state != STATE_CONNECTED)
             texts_add(&s->pool, &s->version_holders, m->name);
+    if (s->version_holders.count > 0)
+        return;
+    FOR_EACH(m, s->members, s->member_count) /* It must be one that only the others reach. */
+        if (m->facts == NULL)
+            texts_add(&s->pool, &s->version_holders, m->name);
 }
 
 void survey_add_certificate(struct survey *s, struct certificate c)

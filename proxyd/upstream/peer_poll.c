@@ -10,6 +10,7 @@
 #include "lib/log/log_pace.h"
 #include "lib/loop/lookup.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
@@ -405,9 +406,11 @@ static void on_address(void *user, char *const *addresses, const char *why)
     struct peer_poll *poll = user;
     struct request *q = &poll->request;
     const struct proxyd_conf *conf = poll->args.p->conf;
+    CLEANUP(freep) char *version = xasprintf("%d", CLUSTER_VERSION_MAX);
     const struct http_header offer[] = {
         {BYTES_LIT(SPARE_HEADER), bytes_str(conf->peer_urls)},
         {BYTES_LIT(SPARE_CLUSTER_HEADER), bytes_str(conf->cluster_name)},
+        {BYTES_LIT(SPARE_VERSION_HEADER), bytes_str(version)},
     };
 
     q->lookup = NULL;
@@ -424,14 +427,15 @@ static void on_address(void *user, char *const *addresses, const char *why)
         request_over(poll, addresses != NULL ? strerror(errno) : why);
         return;
     }
-    http_call_start(q->client,
-                    &(struct http_call_args){
-                        .method = BYTES_LIT("GET"),
-                        .path = BYTES_LIT("/members"),
-                        .headers = offer,
-                        .header_count = may_be_promoted(poll) && asks_listed_peer(poll) ? 2 : 0,
-                        .handler = &call_handler,
-                        .user = poll});
+    http_call_start(
+        q->client,
+        &(struct http_call_args){
+            .method = BYTES_LIT("GET"),
+            .path = BYTES_LIT("/members"),
+            .headers = offer,
+            .header_count = may_be_promoted(poll) && asks_listed_peer(poll) ? ARRAY_LEN(offer) : 0,
+            .handler = &call_handler,
+            .user = poll});
 }
 
 /* Asks the next peer. The timer is also the deadline of that request. */

@@ -11,6 +11,7 @@ struct proxyd;
 
 #define SPARE_HEADER "x-conclave-spare"
 #define SPARE_CLUSTER_HEADER "x-conclave-spare-cluster"
+#define SPARE_VERSION_HEADER "x-conclave-spare-version" /* the highest cluster version */
 #define SPARE_REFUSED_HEADER "x-conclave-spare-refused" /* in the response: the reason */
 /* The members are asked in turn, and each forgets an offer after fifteen seconds. */
 enum { SPARE_ASK_MS = 1000 };

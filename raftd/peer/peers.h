@@ -68,7 +68,8 @@ struct peers_ops {
     void (*tell_members)(void *user, struct buf *head, struct buf *body);
     /* That proxy is a spare, and offers to become a member of that cluster at these URLs. Returns
      * NULL, or one line that says why it is refused (free()). Set with tell_members */
-    char *(*on_spare)(void *user, struct bytes peer_urls, struct bytes cluster_name);
+    char *(*on_spare)(void *user, struct bytes peer_urls, struct bytes cluster_name,
+                      unsigned int version);
 };
 
 /* A listening, non-blocking socket, and what it listens on (http:// or https://). */

@@ -200,6 +200,15 @@ static struct bytes header_value(const char *head, const char *line_start)
     return bytes_of(value, strcspn(value, "\r\n"));
 }
 
+/* Release 0.4.0 sends none. */
+static unsigned int spare_version(const char *head)
+{
+    struct bytes value = header_value(head, "\nx-conclave-spare-version:");
+
+    return value.len != 0 ? (unsigned int)strtoul((const char *)value.data, NULL, 10)
+                          : CLUSTER_VERSION_MIN;
+}
+
 /* A spare names its peer URLs in a header, so the whole head of the request is awaited. */
 static int take_members_request(struct caller *c, struct bytes in)
 {
@@ -221,7 +230,8 @@ static int take_members_request(struct caller *c, struct bytes in)
         refusal = xstrdup("its certificate is a proxy's, not a standby's");
     else if (offer.len != 0)
         refusal = c->peers->ops->on_spare(c->peers->user, offer,
-                                          header_value(head, "\nx-conclave-spare-cluster:"));
+                                          header_value(head, "\nx-conclave-spare-cluster:"),
+                                          spare_version(head));
     return tell_members(c, refusal);
 }
 

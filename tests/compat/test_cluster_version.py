@@ -4,11 +4,13 @@ import json
 import os
 from pathlib import Path
 
+from tests.cluster.shared import snapshots
 from tests.cluster.shared.backups import backup, must, restore
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, leave_behind
 from tests.cluster.shared.host_status import site
+from tests.cluster.shared.membership import make_spare
 from tests.compat.restarts import expect_agreement, restart_as
-from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
+from tests.lib import Cluster, Target, expect, expect_in, options, pb, released_build, until
 from tests.lib.cluster import Member
 
 OURS = {"not_on_etcd": "it is about releases of Conclave"}
@@ -71,7 +73,10 @@ def test_waits_for_an_absent_member_and_lasts() -> None:
             member.wait_state("serving")
         leave_behind(late, one, two)
         expect_version(4, one, two)
-        until("the absent member holds it back", lambda: holders(one) == [f"{late.id:x}"])
+        with one.client() as client:
+            absent, = (m.name or f"{m.ID:x}" for m in client.call("Cluster/MemberList", b"", pb.MemberListResponse).members
+                       if late.peer_url in m.peerURLs)
+        until("the absent member holds it back", lambda: holders(one) == [absent])
         late.start()
         expect_version(5, one, two, late)
         until("nobody holds it back", lambda: holders(one) == [])
@@ -121,6 +126,12 @@ def test_a_downgrade_is_possible_until_it_rises() -> None:
         expect_version(5, *cluster.members)
         expect_agreement(cluster)
         expect_refused_directory(two)
+        snapshots.ctl(one, "snapshot", "save", f"{cluster.dir}/file")
+        with Cluster(1, target=previous()) as back:
+            member, = back.members
+            snapshots.run([f"{previous().program}ctl", "snapshot", "restore", *snapshots.restore_args(member, f"{cluster.dir}/file")])
+            with back.start().client() as client:
+                expect("the key in a later snapshot", client.get("key")[0] is not None)
 
 
 @options(**WITH_PREVIOUS, cases=["bootstrap", "restore", "rescue"])
@@ -143,3 +154,39 @@ def test_locks_out_the_previous_release(beginning: str) -> None:
         expect_version(5, one)
         joins_only_once_upgraded(cluster, one)
         expect_refused_directory(one)
+
+
+@options(**WITH_PREVIOUS)
+def test_restored_members_refuse_one_that_would_skip_their_recovery() -> None:
+    with Cluster(1).start() as source, Cluster(3) as cluster:
+        os.chdir(cluster.dir)
+        path = backup(source.members[0])
+        one, two, old = cluster.members
+        for member in cluster.members:
+            restore(member, path)
+        old.target = previous()
+        for member in old, one:
+            member.launch()
+        one.wait_log("does not support this cluster's version: upgrade that member")
+        old.crash()
+        old.target = cluster.target
+        for member in old, two:
+            member.launch()
+        cluster.wait_healthy()
+        expect_version(5, *cluster.members)
+        expect_agreement(cluster)
+
+
+@options(**WITH_PREVIOUS)
+def test_a_standby_of_the_previous_release_is_not_counted_on() -> None:
+    with Cluster(1).start() as cluster:
+        leader, = cluster.members
+        expect_version(5, leader)
+        standby, current = make_spare(cluster), cluster.target
+        cluster.target = previous()
+        standby.start()
+        leader.wait_log("upgrade that standby")
+        standby.stop()
+        cluster.target = current
+        standby.start()
+        leader.wait_log("a standby is available")

@@ -135,7 +135,7 @@ def test_state_directory_and_format(target):
         expect("keys at the former default place", len(m.contents()[0]), 1)
         m.stop()
         with open(m.dir + "/n1.etcd/format", "r+") as f:
-            expect("the format", f.read(), "3\n")
+            expect("the format", f.read(), "5\n")
             f.seek(0)
             f.write("6")
         m.launch()

@@ -41,7 +41,7 @@ def test_managed_roles(target):
         n1, proxy, client = site.founders[0], site.add("app", "proxy"), site.add("alice", "client")
         standby, joiner = site.add("s1", "standby"), site.add("n2", "member")
         site.run(n1, proxy)
-        offer = {"x-conclave-spare": standby.peer_url}
+        offer = {"x-conclave-spare": standby.peer_url, "x-conclave-spare-version": "5"}
         for caller in (proxy, client, standby):
             expect(f"{caller.role} at the client port", caller.request(n1, site.client_port, "/version").status, 200)
         expect("a client at the peer port", client.request(n1, site.peer_port, "/members"), None)
