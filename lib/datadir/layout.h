@@ -1,5 +1,5 @@
 /*
- * The layout of a data directory: who writes each entry, which ones are a member's data, and what
+ * The layout of a data directory: which entries are a member's data, and what
  * moves them aside. Old data is never deleted here. All functions block.
  */
 #ifndef CONCLAVE_DATADIR_LAYOUT_H
@@ -32,7 +32,6 @@ enum datadir_kind {
 struct datadir_entry {
     const char *glob;    /* Relative to the place. */
     unsigned int places; /* enum datadir_place */
-    const char *writer;
     enum datadir_kind kind;
     unsigned int movers; /* enum datadir_mover. What is in member/ or proxy/ moves with that. */
 };
