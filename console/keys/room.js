@@ -56,7 +56,7 @@ export class Room {
   /** Any member can raise the alarm, so the smallest quota counts. @param {AbortSignal} signal @returns {Promise<Room>} */
   static async read(signal) {
     const room = new Room();
-    // etcd and earlier releases lack this route, and report only the quota of the member that responds.
+    // etcd lacks this route, and reports only the quota of the member that responds.
     const {members} = await readStatus(signal).catch((error) => error instanceof ApiError && !error.isUncertain ? {members: []} : Promise.reject(error));
     for (const member of members) room.#limitTo(member.quota_bytes);
     room.#hasAllMembers = members.length > 0 && members.every((member) => member.quota_bytes !== undefined);

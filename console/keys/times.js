@@ -10,7 +10,7 @@ const REVISIONS_MAX = 10000;
 
 export const NO_TIMES = 'This server does not record the times of revisions.';
 
-/** @param {object} request @param {AbortSignal} [signal] @returns {Promise<any>} null from an earlier release, or from etcd */
+/** @param {object} request @param {AbortSignal} [signal] @returns {Promise<any>} null from etcd */
 const times = (request, signal) => call('history/times', request, {signal}).catch((error) => {
   if (error instanceof ApiError && (error.code === UNIMPLEMENTED || error.code === Code.NOT_FOUND)) return null;
   throw error;

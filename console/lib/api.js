@@ -230,8 +230,7 @@ export async function revokeToken() {
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.code === Code.UNAUTHENTICATED || /authentication is not enabled/.test(error.text)) return '';
-    const cause = error.code === Code.NOT_FOUND ? 'The member runs an earlier release.' : error.message;
-    return `The token may not have been revoked, and then is valid until it expires. ${cause}`;
+    return `The token may not have been revoked, and then is valid until it expires. ${error.message}`;
   }
 }
 
@@ -251,7 +250,7 @@ async function identifyByCertificate() {
 /** Finds out whether authentication is enabled, logs in if so, and reads the user's permissions. */
 export async function identify() {
   const {enabled} = await call('auth/status').catch((error) => {
-    // Releases up to 0.2.0 tell only root.
+    // etcd tells only root.
     if (!(error instanceof ApiError && /permission denied/.test(error.text))) throw error;
     return {enabled: true};
   });
