@@ -2,7 +2,7 @@
 
 import os
 
-from tests.lib import Cluster, expect, until, wire
+from tests.lib import Cluster, expect, wire
 from tests.load import neighbors
 from tests.load.neighbors import Flood
 

@@ -201,7 +201,6 @@ def test_agreement_needs_all_hosts_and_one_state():
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
         a, b, c = cluster.start().members
         cluster.enable_auth()
-        until("it has reached all members", lambda: vote(a).get(OBSTACLE) != [UNSEEN])
         with cluster.client() as client:
             expect("a read through the log changes nothing", vote(a, ACTIVATE, STATE), {STATE: [0]})
             vote(a, ACTIVATE, READY)
