@@ -494,7 +494,7 @@ static void run_help(int argc, char **argv)
     argv[argc - 1] = "--help";
 }
 
-/* Returns only if the first word is neither a command nor a typo of one. */
+/* Returns only if the first word does not look like a command. */
 static void run_command(int argc, char **argv)
 {
     const char *meant;
@@ -510,6 +510,15 @@ static void run_command(int argc, char **argv)
     meant = admin_commands_nearest(argv[1]);
     if (meant != NULL) {
         fprintf(stderr, "conclave: unknown command \"%s\"; did you mean \"%s\"?\n", argv[1], meant);
+        exit(EXIT_FAILURE);
+    }
+    /* Other words are mistyped flags, which the settings explain. */
+    if (strcmp(program_invocation_short_name, "etcd") != 0 &&
+        argv[1][strspn(argv[1], "abcdefghijklmnopqrstuvwxyz")] == '\0') {
+        fprintf(
+            stderr,
+            "conclave: unknown command \"%s\"; see conclave --help, or conclavectl --help for keys, users and members\n",
+            argv[1]);
         exit(EXIT_FAILURE);
     }
 }

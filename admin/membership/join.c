@@ -69,9 +69,13 @@ static int read_flags(struct join *j, const struct ctl_args *args)
         return -1;
     if (j->token.role != role)
         return admin_fail_usage(
-            "this token is for a %s, and cannot add a %s; see --role in conclave "
-            "token create --help, and --proxy and --standby here",
-            trust_role_name(j->token.role), trust_role_name(role));
+            "this token is for a %s; use it with `conclave join%s`, or make another with `conclave "
+            "token create --role %s`",
+            trust_role_name(j->token.role),
+            j->token.role == TRUST_PROXY     ? " --proxy"
+            : j->token.role == TRUST_STANDBY ? " --standby"
+                                             : "",
+            trust_role_name(role));
     j->replace = ctl_args_given(args, "replace") ? ctl_args_string(args, "replace") : NULL;
     if (j->replace != NULL && !trust_is_name(j->replace))
         return admin_fail_usage("--replace needs the name of a host");

@@ -112,7 +112,7 @@ static void read_split(struct host_survey *s)
                           : "%s (%s) still serves the cluster that this side has declared lost",
                 name, address),
             .advice =
-                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/emergencies.md#a-member-belongs-to-another-cluster). " ADVICE_KEEP_DATA,
+                "Each side accepts writes while it has a quorum. Decide which one has the right data, and run `conclave join` on the members of the other (docs/emergencies.md#a-member-belongs-to-another-cluster). " ADVICE_KEEP_DATA,
         };
     }
 }

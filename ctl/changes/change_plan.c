@@ -175,7 +175,9 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
         if (origin->range == NULL)
             puts("The file has no keys.");
         else
-            printf("No such key existed then, or exists now.%s\n", key_range_hint(*origin->range));
+            printf(
+                "No such key existed then, or exists now.%s To undo a deletion, give a moment before it.\n",
+                key_range_hint(*origin->range));
         return;
     }
     if (origin->wanted_revision != 0)

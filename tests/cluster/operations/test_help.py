@@ -46,7 +46,8 @@ def test_help_is_one_screen() -> None:
 def test_mistyped_command_gets_a_suggestion() -> None:
     for typo, meant in ("stauts", "status"), ("Init", "init"), ("gatway", "gateway"):
         expect_in(f'did you mean "{meant}"?', conclave(typo, status=1).stderr)
-    expect_in("is not a valid flag", conclave("nonsense", status=1).stderr)
+    expect_in("or conclavectl --help", conclave("put", "a", "b", status=1).stderr)
+    expect_in("is not a valid flag", conclave("name=a", status=1).stderr)
     expect_in('unknown command "nonsense"', conclave("help", "nonsense", status=1).stderr)
 
 
