@@ -63,7 +63,7 @@ def empty_members_join_a_rescue(s):
 
 def disk_from_before_the_rescue_is_reported(s):
     s.n2.sh(f"systemctl stop conclave; rm -r {DATA}/member; mv /srv/old {DATA}/member; systemctl start --no-block conclave")
-    s.n2.wait("conclave status | grep 'its log has forked'")
+    s.n2.wait("conclave status | grep 'has stopped, because its data differs'")
     s.n2.sh(f"systemctl stop conclave; mv {DATA}/member /srv/old; systemctl start conclave")
     expect_whole(s)
 

@@ -1,7 +1,6 @@
 """conclavectl revert and history, on Conclave and on etcd."""
 
 import calendar
-import contextlib
 import gzip
 import os
 import pathlib
@@ -197,19 +196,9 @@ def printed_times(cluster, client):
         expect("the client's clock is not used", "give a revision" in revert([relay], "/t", "--to", "0s ago").end(1).err)
 
 
-def mixed_members(cluster):
-    """The upgraded member is still connecting while the old one refuses twice."""
-    with Relay(cluster.members[0]) as old, contextlib.ExitStack() as stack:
-        new = Relay(cluster.members[0])
-
-        def refuse(_, context):
-            old.hooks["Times"] = refuse
-            if old.calls.count("Times") == 2:
-                stack.enter_context(new)
-            context.abort(grpc.StatusCode.UNIMPLEMENTED, "an old member")
-        old.hooks["Times"] = refuse
-        out = Ctl([old, new], "revert", "/t/forgotten", "--to", "0s ago").end().out
-    expect(f"the hint for an unknown key: {out}", "--prefix" in out)
+def unknown_key(cluster):
+    out = Ctl(cluster.members, "revert", "/t/forgotten", "--to", "0s ago").end().out
+    expect(f"the hints for an unknown key: {out}", "--prefix" in out and "a moment before it" in out)
 
 
 def compactions(cluster, client):
@@ -474,7 +463,7 @@ def test_files_and_proxies():
         large_data(cluster, client, directory)
         cut_within_a_revision(cluster, client)
         printed_times(cluster, client)
-        mixed_members(cluster)
+        unknown_key(cluster)
 
 
 def test_times_and_locations():

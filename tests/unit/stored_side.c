@@ -143,6 +143,8 @@ static void raftd_on_frame(void *user, const struct ipc_frame *f)
         cr_assert_eq(proto_outcome_decode(f->body, &outcome), 0);
         d->done = outcome.outcome;
         break;
+    case PROTO_CLUSTER_VERSION:
+        break;
     default:
         cr_assert_fail("frame of type %u", (unsigned int)f->type);
     }

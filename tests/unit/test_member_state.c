@@ -23,9 +23,12 @@ Test(member_state, the_manual_shows_the_table)
     static const char *const counts[] = {"no", "as a vote", "for now", "fully"};
     static const char *const leads[] = {"never", "last", "if elected", "freely"};
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
+    const char *table;
 
     cr_assert_eq(small_file_read(SOURCE_DIR "/docs/reference/status-api.md", &page), 0);
     buf_append_u8(&page, '\0');
+    table = strstr((const char *)page.data, "| takes connections |");
+    cr_assert_not_null(table);
     for (enum member_state state = 0; state < MEMBER_STATE_COUNT; state++) {
         const struct member_rules *r = member_rules(state);
         CLEANUP(freep) char *head = xasprintf("\n| `%s` |", r->name);
@@ -33,7 +36,7 @@ Test(member_state, the_manual_shows_the_table)
         char *cells = xasprintf("| %s | %s | %s | %s | %s | %s | %s |\n", yes(r->takes_connections),
                                 serves[r->service], yes(r->keeps_streams), yes(r->is_healthy),
                                 counts[r->counts], leads[r->leads], yes(r->is_proxied));
-        const char *row = strstr((const char *)page.data, head);
+        const char *row = strstr(table, head);
 
         cr_assert_not_null(row, "no row for %s", r->name);
         cr_expect_eq(strncmp(strchr(row + strlen(head), '|'), cells, strlen(cells)), 0,
