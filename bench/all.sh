@@ -6,9 +6,9 @@ set -euo pipefail
 [ $# -eq 2 ] || { echo "usage: $0 PREFIX ETCD" >&2 && exit 2; }
 
 compare() {
-    "$(dirname "${BASH_SOURCE[0]}")/run.py" --conclave "$1" --etcd "$2" --rounds 3 --seconds 3 --settle 1 \
+    "$(dirname "${BASH_SOURCE[0]}")/run.py" --conclave "$1" --etcd "$2" --settle 1 \
         --count-keys 0 --memory-puts 0 --no-h2load "${@:3}"
 }
 
-compare "$@" --members 1 --only put:1x1,put:100x10,get:1x1,get:100x10,range:10x2,lease-keepalive:100x10,watch-fanout:1x1
-compare "$@" --members 3 --only put:1x1,put:100x10,get:100x10
+compare "$@" --members 1 --only put:1x1,put:100x10,get:1x1,get:100x10,range:10x2,watch-fanout:1x1
+compare "$@" --members 3 --only put:100x10
