@@ -55,6 +55,7 @@ ELSEWHERE = {
     "a longer list adds none": "cluster/consensus/mismatch/longer-list-makes-no-second-cluster",
     "That works only after `member add`": "cluster/consensus/mismatch/longer-list-makes-no-second-cluster",
     "Type on the host of each": "cluster/consensus/bootstrap/birth-by-endpoints",
+    "or make another with `conclave token create": "tests/hosts: the steps of docs/guide.md",
     "use `conclave join` and `conclave remove` on its hosts": "tests/hosts: the steps of docs/operations.md",
     "`systemctl enable --now conclave-backup.timer`": "hosts/status/stale-backup-is-reported",
     "should have no part in the cluster": "hosts/status/former-member-keeps-the-ca-key",
@@ -544,7 +545,7 @@ def test_package_downgrade(s):
     m.halt()
     os.rename(m.data_dir, os.path.join(m.dir, "a b"))
     m.data_dir = os.path.join(m.dir, "a b")
-    script = suggestions.read(TOP / "debian/conclave.preinst").replace("#DATA_FORMAT#", "2")
+    script = suggestions.read(TOP / "debian/conclave.preinst").replace("#DATA_FORMAT#", "4")
     script = script.replace("data_directories |", f"echo '{m.data_dir}' |")
 
     def preinst():
