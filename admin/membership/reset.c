@@ -4,6 +4,7 @@
  * With --data-dir it only sets the data of a stopped member or proxy aside, and needs no root.
  */
 #include <errno.h>
+#include <string.h>
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
@@ -137,7 +138,9 @@ static int reset_data(const struct ctl_args *args)
         return admin_fail_usage("--new-cluster and --keyspace exclude each other");
     if (member_dirs_choose(&pool, args, &dirs) < 0)
         return -1;
-    if (!is_new && access(dirs.data, F_OK) < 0)
+    /* The usual directory may be lost, but any other name is more likely a typo. */
+    if (!is_new && strcmp(dirs.data, admin_path(ADMIN_STATE_DIR)) != 0 &&
+        access(dirs.data, F_OK) < 0)
         return admin_fail("there is no directory %s that this user can read", dirs.data);
     if (member_data_check_dir(dirs.data) < 0)
         return -1;

@@ -48,6 +48,8 @@ ELSEWHERE = {
     "add each new host with `member add`": "cluster/consensus/member-lists/block-longer-list-makes-no-second-cluster",
     "one start with --force-new-cluster": "cluster/consensus/forks/absent-member-stops-and-keeps-its-fork",
     "mktemp -d": "cluster/consensus/identity/identity-wal-of-another-keyspace",
+    "`conclave clean NAME`": "cluster/operations/clean/only-copies-have-to-be-named",
+    "run `conclave join` on the members of the other": "tests/hosts: the steps of docs/emergencies.md",
     "`conclave clean`": "cluster/operations/clean/only-copies-have-to-be-named",
     "To bootstrap an empty cluster instead": "cluster/consensus/second-bootstrap/refused-on-a-host-with-an-identity",
     "To start an empty cluster instead": "cluster/consensus/mismatch/packaged-host-bootstraps-once",
