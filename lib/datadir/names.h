@@ -1,6 +1,6 @@
 /*
  * Every name in a data directory. No other file spells one, which tests/lint/circles.py checks.
- * A new name also gets a row in layout.c. If it holds data, it is listed in docs/reference/files.md.
+ * A name outside member/ also gets a row in layout.c. So does data, which docs/reference/files.md lists.
  */
 #ifndef CONCLAVE_DATADIR_NAMES_H
 #define CONCLAVE_DATADIR_NAMES_H
