@@ -9,6 +9,7 @@
 #include "archive/store/backend.h"
 #include "archive/store/s3_client.h"
 #include "archive/store/xml.h"
+#include "lib/http/http_path.h"
 #include "lib/util/text/go_text.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
@@ -314,13 +315,28 @@ static int compare_objects(const void *a, const void *b)
     return strcmp(((const struct store_object *)a)->name, ((const struct store_object *)b)->name);
 }
 
+/* Returns "" for a key that no C string can hold. free() */
+static char *decode_key(const char *text)
+{
+    CLEANUP(buf_fini) struct buf key = BUF_INIT;
+    struct bytes bad;
+
+    if (*text == '\0' || http_unescape(&key, bytes_str(text), true, &bad) < 0 ||
+        memchr(key.data, '\0', key.len) != NULL)
+        return xstrdup("");
+    return xstrndup((const char *)key.data, key.len);
+}
+
 static void read_page(const struct s3_store *s, const struct store_listing *l,
                       const struct xml *xml, struct listed *ret)
 {
+    /* A server that ignores the request for the encoding leaves this element out. */
+    bool is_encoded = strcmp(xml_text(xml, "EncodingType"), "url") == 0;
     const struct xml *item = NULL;
 
     while ((item = xml_next(xml, item, "Contents")) != NULL) {
-        const char *key = xml_text(item, "Key");
+        const char *text = xml_text(item, "Key");
+        CLEANUP(freep) char *key = is_encoded ? decode_key(text) : xstrdup(text);
         const char *size = xml_text(item, "Size");
         const char *name = starts_with(key, s->target.prefix) ? key + strlen(s->target.prefix) : "";
 
@@ -347,6 +363,7 @@ static int read_pages(struct s3_store *s, const struct store_listing *l, const c
 
         if (token != NULL)
             s3_query_add(&query, "continuation-token", token);
+        s3_query_add(&query, "encoding-type", "url"); /* XML cannot hold a control character. */
         s3_query_add(&query, "list-type", "2");
         s3_query_add(&query, "prefix", prefix);
         more = fetch_page(s, (char *)query.data, "ListBucketResult", &response, e);

@@ -23,6 +23,7 @@ These arguments, which are also attributes that may change at any time, imitate 
     unsorted      lists in the order of the keys' hashes
     empty_pages   sends an empty page before each page of a listing
     slash_only    refuses to list a prefix without a final slash
+    plain_keys    ignores the encoding-type of a listing
     versioned     keeps `versions`: for each key a list of (time, bytes), oldest first, with None for a delete marker
     max_versions  is versioned, and refuses a write to a key that has so many versions
     object_lock   is versioned, and refuses a write without Content-MD5 or a checksum
@@ -53,7 +54,7 @@ import ssl
 import threading
 import time
 from dataclasses import dataclass, field
-from urllib.parse import parse_qsl, quote, unquote
+from urllib.parse import parse_qsl, quote, quote_plus, unquote
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
@@ -108,10 +109,10 @@ class Bucket:
 
     def __init__(self, address="127.0.0.1", port=0, *, name="backups", region="us-east-1", page_size=5,
                  session_token=None, tls=None, upstream=None, unsorted=False, empty_pages=False, slash_only=False,
-                 versioned=False, max_versions=None, object_lock=False, virtual_only=False):
+                 versioned=False, max_versions=None, object_lock=False, virtual_only=False, plain_keys=False):
         self.unsorted, self.empty_pages, self.slash_only = unsorted, empty_pages, slash_only
         self.versioned, self.max_versions, self.object_lock = versioned, max_versions, object_lock
-        self.virtual_only, self.versions = virtual_only, {}
+        self.virtual_only, self.plain_keys, self.versions = virtual_only, plain_keys, {}
         self.proxied = self.request_count = self.bytes_received = self.bytes_sent = 0
         self.address, self.port, self.name, self.region, self.page_size = address, port, name, region, page_size
         self.session_token, self.tls, self.upstream = session_token, tls, upstream
@@ -319,10 +320,12 @@ class Bucket:
         page, more = keys[:self.page_size], {}
         if page != keys:
             more["NextContinuationToken"] = "+/" + base64.b64encode(self._rank(page[-1]).encode()).decode()
+        encoding = {"EncodingType": "url"} if query.get("encoding-type") == "url" and not self.plain_keys else {}
         return _document("ListBucketResult",
-                         *(_xml("Contents", Key=key, LastModified=_iso(self.modified.get(key, self.now())),
+                         *(_xml("Contents", Key=quote_plus(key, "/") if encoding else key,
+                                LastModified=_iso(self.modified.get(key, self.now())),
                                 Size=len(self.objects.get(key, b""))) for key in page),
-                         KeyCount=len(page), IsTruncated=str(bool(more)).lower(), **more)
+                         KeyCount=len(page), IsTruncated=str(bool(more)).lower(), **more, **encoding)
 
     def _list_uploads(self, query):
         after = query.get("key-marker", ""), query.get("upload-id-marker", "")

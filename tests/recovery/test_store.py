@@ -216,11 +216,19 @@ def test_s3_search(seed, steps=STEPS):
 
 @options(needs=WITH_TOOL, seeds=[1], long_seeds=range(1, 6))
 def test_s3_peculiar_search(seed, steps=STEPS):
-    with Bucket(page_size=2, unsorted=True, empty_pages=True, slash_only=True, object_lock=True) as bucket:
+    with Bucket(page_size=2, unsorted=True, empty_pages=True, slash_only=True, object_lock=True, plain_keys=True) as bucket:
         tool = Tool(**bucket.environment())
         search(seed, steps, tool, bucket.url(ODD), bucket)
         expect("refused prefixes", 400 in bucket.statuses)
         round_trip(tool, bucket.url(), "parts", large()[:PART + 1])
+
+
+@options(needs=WITH_TOOL)
+def test_s3_control_character_in_a_name():
+    """XML cannot hold one."""
+    with Bucket() as bucket:
+        bucket.objects.update({"prod/a": b"", "prod/b\x01": b"", "prod/c\0": b""})
+        expect("the listing", Tool(**bucket.environment()).names(bucket.url("prod"), ""), ["a", "b\x01"])
 
 
 @options(needs=WITH_TOOL)
