@@ -11,6 +11,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
+#include "lib/proto/cluster_version.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
@@ -358,6 +359,7 @@ int peers_start(const struct peers_args *args, struct peers **ret, char **ret_er
     p->tls_conf = args->tls;
     p->run_dir = args->run_dir;
     p->member_dir = args->member_dir;
+    p->required_version = CLUSTER_VERSION_MIN;
     p->self = (struct peer_header){
         .cluster_id = args->cluster_id, .from = args->member_id, .generation = args->generation};
     p->timeout_ms = MIN(MAX(TIMEOUT_ROUND_TRIPS * args->round_trip_ms, (uint64_t)TIMEOUT_MS_MIN),

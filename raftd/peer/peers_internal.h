@@ -233,8 +233,8 @@ struct peers {
     char *self_urls;
     struct peer *list[PEERS_MAX];
     size_t count;
-    unsigned int required_version; /* if it is above CLUSTER_VERSION_MIN */
-    struct lane *current;          /* between begin and end */
+    unsigned int required_version;
+    struct lane *current; /* between begin and end */
     size_t current_start;
     uint64_t last_ping_ms, probe_began_us;
     struct buf scratch; /* what one read brought; empty between callbacks */

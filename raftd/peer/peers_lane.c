@@ -284,14 +284,9 @@ static unsigned int version_of(const struct peer_header *answer)
     return (answer->lane & PEER_HEADER_VERSION_4) == PEER_HEADER_VERSION_4 ? 4 : 3;
 }
 
-static unsigned int required_version(const struct peers *p)
-{
-    return MAX(p->required_version, (unsigned int)CLUSTER_VERSION_MIN);
-}
-
 bool peers_is_outdated(const struct peers *p, const struct peer *peer)
 {
-    return peer->version != 0 && peer->version < required_version(p);
+    return peer->version != 0 && peer->version < p->required_version;
 }
 
 /* 1: the member's greeting is complete. It says nothing more on this connection. */
@@ -333,7 +328,7 @@ static int read_answer(struct lane *l)
     }
     if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
         return -ESTALE;
-    if (r > 0 && version_of(&h) < required_version(l->peers))
+    if (r > 0 && version_of(&h) < l->peers->required_version)
         return -ENOTSUP;
     return r;
 }
