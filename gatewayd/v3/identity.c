@@ -458,11 +458,9 @@ static void log_loginless(struct grpc_call *call)
 {
     struct gatewayd *gw = call->gw;
     uint64_t now_ms = loop_now_ms(gw->loop);
-    /* A proxy and the doctor try Status, and do without it. */
-    bool is_check = (server_request_is_from_proxy(call->base.request) &&
-                     http_req_header(call->base.request->http, "x-forwarded-for").data == NULL) ||
-                    bytes_has_prefix(http_req_header(call->base.request->http, "user-agent"),
-                                     BYTES_LIT("conclave"));
+    /* A proxy tries Status once on each connection, and does without it. */
+    bool is_check = server_request_is_from_proxy(call->base.request) &&
+                    http_req_header(call->base.request->http, "x-forwarded-for").data == NULL;
 
     if (is_check || !log_pace_every(&gw->loginless, LOGINLESS_LOG_MS, now_ms, NULL))
         return;

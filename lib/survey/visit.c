@@ -5,6 +5,7 @@
 #include "lib/api/errors.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/grpc/grpc_channel.h"
+#include "lib/proto/outcome.h"
 
 enum { NS_PER_MS = 1000000 };
 
@@ -37,6 +38,34 @@ static void *ask(const struct visit *v, struct grpc_channel *channel,
         (void)grpc_channel_unary(channel, method, request, v->access.timeout_ms * NS_PER_MS,
                                  &answer, error);
     return answer;
+}
+
+static bool read_key(const struct visit *v, struct grpc_channel *channel, bool is_serializable,
+                     struct grpc_error *error)
+{
+    static uint8_t key[] = "health";
+    Etcdserverpb__RangeRequest range = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    void *answer;
+
+    range.key = (ProtobufCBinaryData){sizeof(key) - 1, key};
+    range.serializable = is_serializable;
+    answer = ask(v, channel, &etcd_method_range, &range, error);
+    if (answer == NULL)
+        return false;
+    answer_free(answer);
+    return true;
+}
+
+/* Such a member would refuse Status and MemberList, and log a warning about an old client. */
+static bool misses_a_user(const struct visit *v, struct grpc_channel *channel,
+                          const struct facts *facts)
+{
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+
+    return channel != NULL && fact_is(facts, M_AUTH_ENABLED) &&
+           strcmp(facts_setting(facts, "auth-open-cluster-info").text, "false") == 0 &&
+           !read_key(v, channel, true, &error) &&
+           grpc_outcome_of_text(bytes_str(error.message)) == OUT_USER_EMPTY;
 }
 
 /* A login needs a quorum, so a failed one falls back to a channel without a user. */
@@ -100,13 +129,11 @@ static void list_v2_members(struct visit *v, const char *url)
 
 static void enter(struct visit *v, const char *url)
 {
-    static uint8_t key[] = "health";
-    Etcdserverpb__RangeRequest range = ETCDSERVERPB__RANGE_REQUEST__INIT;
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
     CLEANUP(reply_fini) struct reply knock = {0};
     bool needs_list = v->checkup->host == NULL; /* A host has made its survey already. */
     struct grpc_channel *channel;
-    void *answer;
+    bool has_read;
 
     if (!get(v, url, FACTS_PATH, false, &knock) && is_hopeless(&knock.contact)) {
         v->read_error = pool_printf(&v->checkup->survey->pool, "%s", knock.contact.why);
@@ -117,20 +144,19 @@ static void enter(struct visit *v, const char *url)
         return;
     }
     channel = connect_to(v, url, &error);
-    range.key = (ProtobufCBinaryData){sizeof(key) - 1, key};
-    answer = ask(v, channel, &etcd_method_range, &range, &error);
-    if (needs_list && v->members.count == 0)
+    has_read = read_key(v, channel, false, &error);
+    if (needs_list && v->members.count == 0 &&
+        !misses_a_user(v, channel, &(struct facts){.page = knock.text}))
         list_members(v, channel);
     if (needs_list && v->members.count == 0)
         list_v2_members(v, url);
     /* Permissions are checked after the read index, so a denial proves the quorum too. */
-    if (answer != NULL || (channel != NULL && is_denied(&error)))
+    if (has_read || (channel != NULL && is_denied(&error)))
         v->channel = TAKE(channel);
     else
         v->read_error = pool_printf(&v->checkup->survey->pool, "%s", error.message);
     if (channel != NULL)
         grpc_channel_free(channel);
-    answer_free(answer);
 }
 
 void visit_endpoints(struct visit *v)
@@ -155,6 +181,10 @@ static void visit_member(struct visit *v, struct survey_member *m)
         fact(m->facts, M_HAS_LEADER) == 0)
         return;
     channel = connect_to(v, at->url, &error);
+    if (misses_a_user(v, channel, m->facts)) {
+        grpc_channel_free(channel);
+        return;
+    }
     status = ask(v, channel, &etcd_method_status, &request, &error);
     if (channel != NULL)
         grpc_channel_free(channel);

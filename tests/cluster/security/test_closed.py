@@ -172,6 +172,17 @@ def test_a_proxy_causes_no_advice_to_open_cluster_info(target):
     return "only its clients do"
 
 
+@options(not_on_etcd="etcd gives no such advice")
+def test_the_doctor_causes_no_advice_to_open_cluster_info(target):
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
+        m = cluster.members[0]
+        enable_auth(m)
+        ctl(m, "doctor", "--sample=0")
+        m.expect_not_logged("sent no token")
+        ctl(m, "member", "list")
+        m.wait_log("MemberList was refused")
+
+
 def answered_write(member):
     try:
         status, text = response(NOBODY, member, "PUT", "keys/a", "1")
