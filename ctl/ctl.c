@@ -12,6 +12,7 @@
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "ctl/requests/admin_socket.h"
 #include "lib/cli/ctl_text.h"
 #include "install_dirs.h"
 #include "lib/loop/loop.h"
@@ -42,14 +43,15 @@ void ctl_exit(int code)
 
 void ctl_die(enum ctl_exit code, const char *fmt, ...)
 {
+    CLEANUP(freep) char *text = NULL;
     va_list args;
 
     fflush(stdout);
-    fputs("Error: ", stderr);
     va_start(args, fmt);
-    vfprintf(stderr, fmt, args);
+    if (vasprintf(&text, fmt, args) < 0)
+        abort();
     va_end(args);
-    putc('\n', stderr);
+    fprintf(stderr, "Error: %s\n%s", text, admin_socket_hint(text));
     ctl_exit((int)code);
 }
 

@@ -4,22 +4,41 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "lib/api/errors.h"
 #include "lib/client/incarnation.h"
 #include "lib/client/request.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/outcome.h"
 #include "lib/server/request.h"
 #include "lib/survey/facts.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
-char *admin_socket_url(void)
+static const char *root_dir(void)
 {
     const char *root = getenv("CONCLAVE_ROOT");
-    CLEANUP(freep) char *url =
-        xasprintf("unix://%s/run/conclave/admin.sock", root != NULL ? root : "");
+
+    return root != NULL ? root : "";
+}
+
+char *admin_socket_url(void)
+{
+    CLEANUP(freep) char *url = xasprintf("unix://%s/run/conclave/admin.sock", root_dir());
 
     return access(url + strlen("unix://"), W_OK) == 0 ? TAKE(url) : NULL;
+}
+
+const char *admin_socket_hint(const char *error)
+{
+    CLEANUP(freep) char *config = xasprintf("%s/etc/conclave/conclave.yml", root_dir());
+    CLEANUP(freep) char *url = admin_socket_url();
+
+    if (strstr(error, grpc_status_of_outcome(OUT_USER_EMPTY).text) == NULL || url != NULL ||
+        geteuid() != 0 || access(config, F_OK) < 0)
+        return "";
+    return "Root needs no login only on a host whose member runs. Repeat the command on such a "
+           "host, or log in with --user.\n";
 }
 
 enum verdict { NO, YES, NOT_YET };

@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.lib import expect, expect_in, options
+from tests.lib import expect, expect_in, options, until
 from tests.lib.network import Network
 from tests.recovery.managed_host import PREFIX, ManagedHost
 
@@ -106,6 +106,9 @@ def test_cluster_is_closed_and_commands_can_be_repeated():
         expect("the default uses", uses, {"member": 1, "standby": 1, "proxy": 0})
         for words in (("token", "revoke", made["proxy_token"]), ("cert", "lifetime", "30d")):
             expect(f"{words}, twice", [n1.result(*words)["changed"] for _ in range(2)], [True, False])
+        n2.execute("systemctl", "stop", "conclave")
+        until("root is told what to do", lambda: "only on a host whose member runs" in n2.execute(
+            PREFIX / "bin/conclavectl", "member", "list", status=1), 60, 0.5)
 
 
 @options(namespaces=True)
