@@ -95,6 +95,7 @@ void removal_ask_and_mention(const char *trust_dir)
 
     if (cluster_try_overview(trust_dir, OVERVIEW_MS, &pool, &o, &e) < 0 ||
         o.removal.unrevoked.count + o.removal.hosts.count + o.removal.clients.count > 0)
-        admin_warn("some hosts or clients may still trust the former members; conclave status "
-                   "says what is left to do.");
+        admin_warn(
+            "some hosts or clients may still trust the former members. Running hosts follow "
+            "by themselves; in a minute, conclave status says whether anything is left to do.");
 }

@@ -336,7 +336,7 @@ static const struct check checks_of_host[] = {
     /* Warns if a rotation of the CA has begun and has not finished. */
     {"ca-rotation", .run = check_rotation,
      .advice =
-         "Start the hosts that the rotation waits for, and issue new certificates for the named clients on a member (docs/security.md#rotate-the-ca). A named host that is already running may have followed the other side of a split, and has to join again."},
+         "Running hosts follow by themselves. If this lasts, start the hosts that the rotation waits for, and issue new certificates for the named clients on a member (docs/security.md#rotate-the-ca). A named host that is already running may have followed the other side of a split, and has to join again."},
     /* Warns if a standby that has joined is not in contact with the members, or if a former member
      * still has the CA key. */
     {"hosts", .run = check_hosts,

@@ -50,7 +50,7 @@ const char *cause_advice(enum cause cause)
             "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
         /* The member and this host trust different CAs. */
         [CAUSE_OTHER_CA] =
-            "The member runs, but one side does not know the other's CA. Check the CA file; otherwise that host is in another cluster.",
+            "The member runs, but one side does not know the other's CA. After a rescue or restore, the former members have to join again (docs/emergencies.md#return-to-three-members). Otherwise check the CA file.",
         /* A host has missed a rotation of the CA. */
         [CAUSE_MISSED_ROTATION] =
             "That member or this host has missed a rotation of the CA. Open the trust port, 2382, between them in both directions, and see `systemctl status conclave-trust` on both.",

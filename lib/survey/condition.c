@@ -55,7 +55,7 @@ static const char *reason_of_cause(enum cause cause)
         [CAUSE_CLIENT_PORT] = "its client port is blocked",
         [CAUSE_PEER_PORT] = "its peer port is blocked",
         [CAUSE_CERTIFICATE] = "a certificate is refused",
-        [CAUSE_OTHER_CA] = "it has another CA",
+        [CAUSE_OTHER_CA] = "it runs, but with another CA, as after a rescue or restore",
         [CAUSE_REMOVED] = "it says that this host was removed",
         [CAUSE_EXPIRED] = "a certificate has expired",
         [CAUSE_CLOCK] = "a clock is wrong",

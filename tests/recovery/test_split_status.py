@@ -57,7 +57,8 @@ def split(n1, n2, n3, standby, app):
     for host, role in (n2, "member"), (n3, "member"), (standby, "standby"), (app, "proxy"):
         join(host, role, n1)
     route("add", (n1, standby), (n2, n3, app))
-    until("the rescue", lambda: n1.conclave("rescue", "--yes", "--expel", "n2,n3"), 60, 1, despite=Failure)
+    said = until("the rescue", lambda: n1.conclave("rescue", "--yes", "--expel", "n2,n3"), 60, 1, despite=Failure)
+    expect_in("follow by themselves", said)
     until("the standby follows", lambda: (standby.root / "var/lib/conclave_trust/members").read_text() == f"n1={n1.address}\n", 60)
     until("its proxy follows", lambda: standby.ctl("put", "side", "rescued"), 60, 0.2, despite=Failure)
     route("delete", (n1, standby), (n2, n3, app))

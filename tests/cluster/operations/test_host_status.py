@@ -601,6 +601,26 @@ def test_status_expired_certificates(target):
     return "a member's and a proxy's"
 
 
+def test_status_says_that_a_member_with_another_ca_runs(target):
+    with site(target, 3) as cluster:
+        n1, *_ = members = list(cluster.members)
+
+        def certify(host, ca):
+            new_key(host.dir + "/key")
+            Path(host.dir, "pem").write_bytes(ca.sign(host.dir + "/key", "/O=test", [f"subjectAltName=IP:{host.ip},IP:127.0.0.1"], 3600))
+            host.configure(members, more="".join(f"{side}cert-file: {host.dir}/pem\n{side}key-file: {host.dir}/key\n"
+                                                 f"{side}trusted-ca-file: {ca.dir}/pem\n" for side in ("", "peer-")))
+
+        ca = Authority(cluster.dir, "ca")
+        for host in members:
+            certify(host, ca)
+        cluster.start()
+        n1.stop()
+        certify(n1, Authority(cluster.dir, "other"))
+        n1.launch()
+        finds(n1.command("doctor"), members=".*n2: down: it runs, but with another CA.* join again")
+
+
 def test_status_view_permissions(target):
     with Site(target, 1) as managed:
         member, proxy, client = managed.founders[0], managed.add("app", "proxy"), managed.add("shop", "client")
