@@ -25,7 +25,6 @@
 #include "lib/datadir/format.h"
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/uncompared.h"
-#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
 
@@ -47,12 +46,28 @@ static int explain(char **ret_why, int r, const char *what, const char *path)
     return r;
 }
 
-/* mkdir -p, each new directory 0700. */
-static int make_dirs(const char *path)
+/* A directory that exists is no error. */
+static int make_dir(struct datadir *d, const char *path)
 {
-    CLEANUP(freep) char *inside = xasprintf("%s/", path);
+    if (mkdir(path, 0700) < 0)
+        return errno == EEXIST ? 0 : -errno;
+    d->new_dirs = xreallocarray(d->new_dirs, d->new_dir_count + 1, sizeof(*d->new_dirs));
+    d->new_dirs[d->new_dir_count++] = xstrdup(path);
+    return 0;
+}
 
-    return tree_make_parents(inside, 0700);
+static int make_dirs(struct datadir *d, const char *path)
+{
+    int r = 0;
+
+    for (const char *end = path; r == 0 && *end != '\0';) {
+        CLEANUP(freep) char *part = NULL;
+
+        end = strchrnul(end + 1, '/');
+        part = xstrndup(path, (size_t)(end - path));
+        r = make_dir(d, part);
+    }
+    return r;
 }
 
 static void mode_text(mode_t mode, char text[11])
@@ -145,10 +160,10 @@ static int open_lock(struct datadir *d, char **ret_why)
 static int open_for_proxy(struct datadir *d, char **ret_why)
 {
     CLEANUP(freep) char *proxy = xasprintf("%s/" DATA_PROXY, d->path);
-    int r;
+    int r = make_dir(d, proxy);
 
-    if (mkdir(proxy, 0700) < 0 && errno != EEXIST)
-        return explain(ret_why, -errno, "cannot access proxy directory", proxy);
+    if (r < 0)
+        return explain(ret_why, r, "cannot access proxy directory", proxy);
     d->is_born = datadir_has_files(proxy);
     r = check_writable(proxy, "cannot write to proxy directory", ret_why);
     return r == 0 ? open_lock(d, ret_why) : r;
@@ -178,16 +193,15 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
         *ret_why = xasprintf("a restore into %s did not finish: run conclave restore again", path);
         return -EINVAL;
     }
-    r = make_dirs(path);
+    r = make_dirs(d, path);
     if (r < 0)
         return explain(ret_why, r, "cannot access data directory", path);
     if ((r = check_private(path, ret_why)) < 0 || (r = warn_of_unknown(path, ret_why)) < 0)
         return r;
     if (datadir_format_read(path) > DATADIR_FORMAT) {
         *ret_why = xasprintf(
-            "%s has format %lu and this release reads formats up to %d: install the newer release again. If no newer release has run here, %s/" DATA_FORMAT
-            " is corrupt: delete it",
-            path, datadir_format_read(path), DATADIR_FORMAT, path);
+            "%s has format %lu and this release reads formats up to %d: install the newer release again",
+            path, datadir_format_read(path), DATADIR_FORMAT);
         return -EPROTO;
     }
     if (datadir_use_of(path) == DATADIR_BOTH && use != DATADIR_BOTH) {
@@ -200,11 +214,11 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
         d->is_etcds = d->is_born = true;
         return open_lock(d, ret_why);
     }
-    if (mkdir(member, 0700) < 0 && errno != EEXIST)
-        return explain(ret_why, -errno, "cannot access member directory", member);
+    if ((r = make_dir(d, member)) < 0)
+        return explain(ret_why, r, "cannot access member directory", member);
     r = check_writable(member, "cannot write to member directory", ret_why);
     if (r == 0 && *wal_dir != '\0') {
-        r = make_dirs(wal);
+        r = make_dirs(d, wal);
         if (r == 0)
             r = check_writable(wal, "cannot write to WAL directory", ret_why);
         else
@@ -257,12 +271,13 @@ int datadir_try_lock(struct datadir *d, pid_t *ret_holder)
 int datadir_lock_wal(struct datadir *d, char **ret_why)
 {
     static const char what[] = "cannot access WAL directory";
+    int r;
 
     if (d->wal_fd >= 0) /* of the member that this host was before */
         close(d->wal_fd);
     d->wal_fd = -1;
-    if (mkdir(d->wal_path, 0700) < 0 && errno != EEXIST)
-        return explain(ret_why, -errno, what, d->wal_path);
+    if ((r = make_dir(d, d->wal_path)) < 0)
+        return explain(ret_why, r, what, d->wal_path);
     d->wal_fd = open(d->wal_path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (d->wal_fd < 0)
         return explain(ret_why, -errno, what, d->wal_path);
@@ -341,6 +356,21 @@ int datadir_abandon(struct datadir *d)
     return r;
 }
 
+void datadir_remove_new(const struct datadir *d)
+{
+    if (d->lock_fd >= 0 && flock(d->lock_fd, LOCK_EX | LOCK_NB) < 0)
+        return;
+    for (size_t i = d->new_dir_count; i-- > 0;) {
+        if (paths_are_same_file(d->new_dirs[i], d->path) &&
+            datadir_use_of(d->path) == DATADIR_UNUSED) {
+            finding_remove(d->path, DATA_FORMAT);
+            finding_remove(d->path, DATA_LOCK);
+        }
+        if (rmdir(d->new_dirs[i]) < 0)
+            return;
+    }
+}
+
 void datadir_close(struct datadir *d)
 {
     if (d->lock_fd >= 0)
@@ -351,6 +381,9 @@ void datadir_close(struct datadir *d)
         close(d->dir_fd);
     if (d->wal_fd >= 0)
         close(d->wal_fd);
+    for (size_t i = 0; i < d->new_dir_count; i++)
+        free(d->new_dirs[i]);
+    free(d->new_dirs);
     free(d->path);
     free(d->wal_path);
     datadir_init_absent(d);

@@ -24,6 +24,8 @@ struct datadir {
     uint64_t generation; /* last one handed out */
     bool is_born;        /* there is a log already */
     bool is_etcds;       /* and it is to be taken over first */
+    char **new_dirs;     /* that this start has created, in that order */
+    size_t new_dir_count;
 };
 
 /* Creates what is missing and checks what is there. Negative errno with *ret_why (free()); warnings
@@ -46,6 +48,8 @@ int datadir_note(struct datadir *d);
 uint64_t datadir_next_generation(struct datadir *d);
 /* Closes a member's directory in which no member was born, and leaves it as if unused. */
 int datadir_abandon(struct datadir *d);
+/* After a failed start: removes the directories that it has created, unless they hold data. */
+void datadir_remove_new(const struct datadir *d);
 void datadir_close(struct datadir *d);
 
 #endif

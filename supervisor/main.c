@@ -441,6 +441,8 @@ static struct supervisor_end run(struct settings *s, const struct daemon_program
             .env = env,
         });
     listener_set_close(&listeners);
+    if (end.exit_status != 0)
+        datadir_remove_new(&datadir);
     datadir_close(&datadir);
     return end;
 }

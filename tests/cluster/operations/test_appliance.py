@@ -4,6 +4,7 @@ the files under a running member, and one configuration file for all hosts."""
 import contextlib
 import http.client
 import os
+import pathlib
 import shutil
 import subprocess
 import tempfile
@@ -11,7 +12,7 @@ import tempfile
 import websocket
 
 from tests.cluster.shared.appliance import Manager, run
-from tests.lib import TOP, Failure, expect, options, until
+from tests.lib import TOP, Failure, expect, expect_in, options, until
 from tests.lib.harness import Cluster
 from tests.lib.network import Network
 from tests.lib.ports import free_port
@@ -141,6 +142,20 @@ def test_state_directory_and_format(target):
         m.launch()
         expect("a start on a newer format", (m.proc.wait(30), "has format 6" in m.log()), (1, True))
     return "both places"
+
+
+@options(not_on_etcd="etcd leaves its directory")
+def test_failed_start_leaves_no_directory(target):
+    with Cluster(target, 1).start() as cluster:
+        m = cluster.members[0]
+        top = pathlib.Path(m.dir, "cwd")
+        (top / "empty").mkdir(parents=True)
+        ports = f"--listen-client-urls={m.client_url}", f"--advertise-client-urls={m.client_url}", f"--listen-peer-urls={m.peer_url}"
+        starts = [subprocess.Popen([target.program, *ports, *flags], cwd=top, stderr=subprocess.PIPE, text=True) for flags in (
+            [], ["--data-dir=a/b/", "--wal-dir=c/d"], ["--data-dir=empty/e", "--proxy=on", f"--initial-cluster=a={m.peer_url}"])]
+        for start in starts:
+            expect_in("address already in use", start.communicate()[1])
+        expect("what is left", list(top.rglob("*")), [top / "empty"])
 
 
 def status_for(address, **headers):
