@@ -8,6 +8,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/wal/wal.h"
 #include "restore/follow.h"
 #include "restore/report.h"
 #include "restore/restore.h"
@@ -33,6 +34,7 @@ enum option_code {
     OPTION_MEMBER_WAL_DIR,
     OPTION_WITHOUT_V3,
     OPTION_EXPECT_OFFSITE,
+    OPTION_CHECK_WAL,
     OPTION_TAKE_OVER,
     OPTION_FOLLOW_INTO,
     OPTION_NEW_WAL_DIR,
@@ -67,6 +69,7 @@ static const struct option options[] = {
     {"member-wal-dir", required_argument, NULL, OPTION_MEMBER_WAL_DIR},
     {"without-v3", no_argument, NULL, OPTION_WITHOUT_V3},
     {"expect-offsite", optional_argument, NULL, OPTION_EXPECT_OFFSITE},
+    {"check-wal", required_argument, NULL, OPTION_CHECK_WAL},
     {"take-over", required_argument, NULL, OPTION_TAKE_OVER},
     {"follow-into", required_argument, NULL, OPTION_FOLLOW_INTO},
     {"new-wal-dir", required_argument, NULL, OPTION_NEW_WAL_DIR},
@@ -189,6 +192,22 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
     return false;
 }
 
+/* Returns the exit status, which is 0 if a keyspace can be rebuilt from this WAL alone. */
+static int check_wal(const char *dir)
+{
+    struct wal_error why = {.text = ""};
+    struct wal *wal = NULL;
+    int r = wal_open(&(struct wal_options){.wal_dir = dir}, NULL, &wal, &why);
+    uint64_t first = r == 0 ? wal_info(wal)->first_index : 0;
+
+    if (r != 0)
+        fputs(*why.text != '\0' ? why.text : strerror(-r), stderr);
+    else if (first != 1)
+        fprintf(stderr, "it begins at entry %" PRIu64, first);
+    wal_close(wal);
+    return first != 1;
+}
+
 int main(int argc, char **argv)
 {
     struct restore_args args = {
@@ -207,6 +226,8 @@ int main(int argc, char **argv)
     while ((code = getopt_long(argc, argv, "", options, &at)) != -1) {
         if (code == '?')
             return 1; /* getopt said what */
+        if (code == OPTION_CHECK_WAL)
+            return check_wal(optarg);
         if (!take_option(&args, &take_over, code, optarg)) {
             fprintf(stderr, "Error: invalid argument \"%s\" for \"--%s\" flag\n",
                     optarg != NULL ? optarg : "", options[at].name);

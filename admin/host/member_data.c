@@ -32,34 +32,42 @@ int member_dirs_choose(struct arena *pool, const struct ctl_args *args, struct m
     CLEANUP(freep) char *why = NULL;
     const char *data = ctl_args_string(args, "data-dir"), *wal = ctl_args_string(args, "wal-dir");
     bool has_config = admin_config_exists() && admin_settings_try(NULL, &s, &why) == 0;
+    const char *own = has_config ? admin_setting(&s, "data-dir") : admin_path(ADMIN_STATE_DIR);
     const char *trust = "";
+    bool is_own;
 
     if (*data == '\0' && (ctl_args_given(args, "data-dir") || *wal != '\0'))
         return admin_fail_usage("--data-dir is missing or empty");
     if (*data == '\0' && why != NULL)
         return admin_fail("%s. Correct that, or give --data-dir", why);
     if (*data == '\0') {
-        data = has_config ? admin_setting(&s, "data-dir") : admin_path(ADMIN_STATE_DIR);
+        data = own;
         trust = admin_trust_dir(&s);
     }
-    if (*wal == '\0' && has_config && paths_are_same_file(data, admin_setting(&s, "data-dir")))
+    data = copy_dir(pool, data);
+    is_own = strcmp(data, copy_dir(pool, own)) == 0 || paths_are_same_file(data, own);
+    if (*wal == '\0' && has_config && is_own)
         wal = admin_setting(&s, "wal-dir");
-    *ret = (struct member_dirs){copy_dir(pool, data), copy_dir(pool, wal), copy_dir(pool, trust)};
+    *ret = (struct member_dirs){data, copy_dir(pool, wal), copy_dir(pool, trust), is_own};
     return 0;
 }
 
-static bool is_locked(const char *dir, const char *name)
+/* Replaces *fd, which then holds the lock unless another process has it. */
+static bool is_locked(const char *dir, const char *name, int *fd)
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
 
-    return fd >= 0 && flock(fd, LOCK_SH | LOCK_NB) < 0 && errno == EWOULDBLOCK;
+    closep(fd);
+    *fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    return *fd >= 0 && flock(*fd, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK;
 }
 
 bool member_data_is_locked(const char *data_dir, const char *wal_dir)
 {
-    return is_locked(data_dir, DATA_LOCK) || is_locked(data_dir, DATA_ETCD_DB) ||
-           (*wal_dir != '\0' && is_locked(wal_dir, "."));
+    CLEANUP(closep) int fd = -1;
+
+    return is_locked(data_dir, DATA_LOCK, &fd) || is_locked(data_dir, DATA_ETCD_DB, &fd) ||
+           (*wal_dir != '\0' && is_locked(wal_dir, ".", &fd));
 }
 
 bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
@@ -103,33 +111,15 @@ static int move_aside(const char *dir, enum datadir_place place)
     return r < 0 ? admin_fail_path(dir, r) : 0;
 }
 
-/* The member holds this lock while any of its daemons runs. */
-static int lock_data(const char *data_dir, int *ret_fd)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_LOCK, data_dir);
-
-    *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (*ret_fd >= 0 && flock(*ret_fd, LOCK_EX | LOCK_NB) < 0)
-        return admin_fail("%s is in use by a member that " UNIT_MEMBER " did not start; stop it",
-                          data_dir);
-    return 0;
-}
-
-int member_data_check_unused(const char *data_dir)
-{
-    CLEANUP(closep) int lock = -1;
-
-    return lock_data(data_dir, &lock);
-}
-
 int member_data_move_aside(const char *data_dir, const char *wal_dir)
 {
     CLEANUP(closep) int lock = -1;
     int r;
 
+    if (is_locked(data_dir, DATA_LOCK, &lock))
+        return admin_fail(MEMBER_DATA_IN_USE, data_dir);
     /* The WAL goes first, since wal-dir may be inside member/. */
-    if (lock_data(data_dir, &lock) < 0 ||
-        (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0))
+    if (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0)
         return -1;
     if (move_aside(data_dir, DATADIR_TOP) < 0)
         return -1;

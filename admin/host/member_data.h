@@ -14,8 +14,11 @@
         .usage = "with --data-dir: the directory of the WAL, if that is elsewhere"                 \
     }
 
+#define MEMBER_DATA_IN_USE "%s is in use by a member that " UNIT_MEMBER " did not start; stop it"
+
 struct member_dirs {
     const char *data, *wal, *trust; /* The last two may be "". */
+    bool is_configured;             /* `data` is this host's own, and may be missing. */
 };
 /* By those flags, or else by this host's configuration. Reports a failure. */
 int member_dirs_choose(struct arena *pool, const struct ctl_args *args, struct member_dirs *ret);
@@ -28,8 +31,6 @@ bool member_data_is_listed(const char *data_dir, const struct raft_members *list
                            const char *address);
 /* Fails, with a report, if the directory holds anything but a member's or a standby's files. */
 int member_data_check_dir(const char *data_dir);
-/* Fails, with a report, if a member runs on the directory. The caller knows that it is not the unit's. */
-int member_data_check_unused(const char *data_dir);
 /* Moves the files of a stopped member or standby to set-aside-* on the same disk, and says where.
  * A second call completes an interrupted one. Reports a failure. */
 int member_data_move_aside(const char *data_dir, const char *wal_dir);

@@ -119,7 +119,7 @@ static int check_member_dirs(const struct managed *m)
     if (check_state_link() < 0 || check_room(m->data_dir) < 0 ||
         (*m->wal_dir != '\0' && check_room(m->wal_dir) < 0))
         return -1;
-    return member_data_check_unused(m->data_dir);
+    return member_data_is_locked(m->data_dir, "") ? admin_fail(MEMBER_DATA_IN_USE, m->data_dir) : 0;
 }
 
 static int check_config(const struct managed *m)

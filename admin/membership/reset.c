@@ -110,6 +110,20 @@ static int reset_copy(const struct ctl_args *args)
                         m.host.name);
 }
 
+static int check_wal(const struct member_dirs *dirs)
+{
+    CLEANUP(freep) char *flag = *dirs->wal != '\0'
+                                    ? xasprintf("--check-wal=%s", dirs->wal)
+                                    : xasprintf("--check-wal=%s/" DATA_MEMBER_WAL, dirs->data);
+    const char *argv[] = {admin_helper("conclave-restore"), flag, NULL};
+    CLEANUP(buf_fini) struct buf why = BUF_INIT;
+
+    if (admin_run(&(struct admin_run){.argv = argv, .err = &why}) == 0)
+        return 0;
+    return admin_fail("the WAL cannot rebuild the keyspace, so nothing was changed: %s",
+                      why.len != 0 ? (const char *)why.data : "its check has failed");
+}
+
 static int reset_keyspace(const char *data_dir)
 {
     CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, data_dir);
@@ -138,21 +152,22 @@ static int reset_data(const struct ctl_args *args)
         return admin_fail_usage("--new-cluster and --keyspace exclude each other");
     if (member_dirs_choose(&pool, args, &dirs) < 0)
         return -1;
-    /* The usual directory may be lost, but any other name is more likely a typo. */
-    if (!is_new && strcmp(dirs.data, admin_path(ADMIN_STATE_DIR)) != 0 &&
-        access(dirs.data, F_OK) < 0)
+    /* The configured directory may be lost, but any other name is more likely a typo. */
+    if (!is_new && !dirs.is_configured && access(dirs.data, F_OK) < 0)
         return admin_fail("there is no directory %s that this user can read", dirs.data);
     if (member_data_check_dir(dirs.data) < 0)
         return -1;
     if (member_data_is_locked(dirs.data, dirs.wal))
         return admin_fail("a member or proxy runs on %s; stop it first", dirs.data);
+    if (is_part && check_wal(&dirs) < 0)
+        return -1;
     is_used = datadir_use_of(dirs.data) != DATADIR_UNUSED || wal_dir_has_segments(dirs.wal);
     if (is_used && admin_confirm(ctl_args_bool(args, "yes") || !isatty(STDIN_FILENO),
                                  "The %s in %s will be set aside.", is_part ? "keyspace" : "data",
                                  dirs.data) < 0)
         return -1;
     if (is_part)
-        return member_data_check_unused(dirs.data) < 0 ? -1 : reset_keyspace(dirs.data);
+        return reset_keyspace(dirs.data);
     if (member_data_move_aside(dirs.data, dirs.wal) < 0)
         return -1;
     if (is_new)
@@ -177,7 +192,7 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "with --data-dir: also let this host bootstrap a cluster again"},
-    /* It is safe only if the WAL is complete, so only raftd's error names it, which has checked that. */
+    /* It is rarely of use, and raftd's error names it when it is. */
     {.name = "keyspace",
      .hidden = true,
      .type = CTL_FLAG_BOOL,

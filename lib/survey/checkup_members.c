@@ -276,7 +276,7 @@ const struct check checks_of_members[] = {
      * ({CHECKUP_SYNC_MS_MAX ms}). */
     {"disk-sync", check_sync,
      OF_METRICS =
-         "Every write waits for an fsync. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir.",
+         "Every write waits for an fsync. Give the member an SSD of its own (docs/operations.md#move-the-data-to-another-disk).",
      .pod_advice = "Every write waits for an fsync. Use a storage class with faster disks."},
     /* Warns if the 90th percentile of the round-trip time between two members is above the
      * heartbeat interval. */

@@ -91,7 +91,7 @@ bool refetch_check_keyspace(struct refetch *f, const struct proto_hello *hello)
 void refetch_check_possible(struct refetch *f, const struct proto_hello *hello)
 {
     const struct raftd_self *self = f->args.self;
-    CLEANUP(freep) char *reset = advice_set_aside(self->conf->data_dir, "");
+    CLEANUP(freep) char *reset = advice_set_aside(self->conf->data_dir, self->conf->wal_dir);
     CLEANUP(freep) char *restore = raftd_advice_restore(self);
     CLEANUP(freep) char *rebuild = NULL;
 

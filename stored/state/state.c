@@ -52,8 +52,11 @@ static int identity_load(struct stored_state *state)
     struct db_id id;
     int r = db_id_read(state->dir.path, &id);
 
+    /* raftd compares the WAL with member/identity instead (raftd/identity/pairing.c). */
+    if (r == -EBADMSG)
+        log_warn("%s/" DATA_DB_ID " is corrupt, and will be written again", state->dir.path);
     if (r < 0)
-        return r == -ENOENT ? 0 : r;
+        return r == -ENOENT || r == -EBADMSG ? 0 : r;
     state->cluster_id = id.cluster_id;
     state->member_id = id.member_id;
     state->identity_is_saved = id.has_checksum;
@@ -109,15 +112,10 @@ int stored_state_claim_dir(struct stored_state *state)
     if (state->corruption == NULL)
         state->corruption = finding_read(state->args.run_dir, FINDING_KEYSPACE);
     r = identity_load(state);
-    if (r < 0 && r != -EBADMSG) {
+    if (r < 0) {
         log_error("cannot read %s/" DATA_DB_ID ": %s", state->dir.path, strerror(-r));
         return r;
     }
-    if (r == -EBADMSG && state->corruption == NULL)
-        state->corruption =
-            xasprintf("%s/" DATA_DB_ID " is damaged; if the keyspace is known to be this "
-                      "member's, it is enough to delete it",
-                      state->dir.path);
     if (!had_db && state->cluster_id != 0)
         log_warn("%s was missing: the keyspace has to be rebuilt", state->dir.db);
     return 0;

@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/datadir/member_files.h"
 #include "lib/datadir/names.h"
 #include "lib/util/bytes.h"
 #include "lib/util/macros.h"
@@ -185,6 +186,8 @@ int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path)
     /* Only the name is needed: a corrupt db need not be a directory. */
     r = mkdtemp(*ret_path) != NULL && rmdir(*ret_path) == 0 ? rename_synced(d, d->db, *ret_path)
                                                             : -errno;
+    if (r == 0) /* so that a copy of it starts */
+        finding_remove(*ret_path, DATA_CORRUPT_MARK);
     return r < 0 ? r : rename_synced(d, d->staged, d->db);
 }
 

@@ -96,6 +96,8 @@ def test_reset_refuses_a_mistyped_directory(target):
         for path, cause in (f"{host.data_dir}x", "there is no directory"), (f"{host.data_dir}/member", "contains"), (f"{host.dir}/other", "contains letters"):
             expect_in(cause, run(host.command("reset", f"--data-dir={path}"), 1))
         expect("the other directory's files", Path(host.dir, "other/member/file").exists())
+        host.file.write_text(host.file.read_text().replace(f"data-dir: {host.data_dir}", f"data-dir: {host.dir}/lost"))
+        expect_in("has no data to set aside", run(host.command("reset", f"--data-dir={host.dir}/lost/")))
 
 
 @options(namespaces=True)

@@ -1,7 +1,6 @@
 """What a fork leaves behind: its log line, and a kept keyspace."""
 
 import glob
-import pathlib
 import shutil
 
 from tests.cluster.shared.identity import FORCE, holds
@@ -15,7 +14,6 @@ def expect_kept(absent: Member, key: str) -> None:
     reader = Member(absent.cluster, "reader")
     absent.cluster.members.append(reader)
     shutil.copytree(kept, reader.data_dir + "/member/db")
-    pathlib.Path(reader.data_dir, "member/db/CORRUPT").unlink(missing_ok=True)
     shutil.copy(absent.data_dir + "/member/db.id", reader.data_dir + "/member")
     reader.own_way = ["--initial-cluster", f"reader={reader.peer_url}", *FORCE]
     reader.start()

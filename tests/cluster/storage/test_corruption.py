@@ -2,6 +2,7 @@
 
 import glob
 import os
+import pathlib
 import re
 import shutil
 import threading
@@ -278,7 +279,6 @@ AT_START = [
     ("db/MANIFEST-*", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
     ("db/*.ldb", cut, "the keyspace is damaged on the disk", "conclave restore"),
     ("db/*.ldb", os.remove, "the keyspace is damaged on the disk", "conclave restore"),
-    ("db.id", cut, "db.id is damaged", "delete it"),
     ("db.id", other_id, "the keyspace in ", "have to be of one member"),
     ("wal/*.wal", flip, "the log is damaged", "conclave restore"),
     ("wal/*.wal", os.remove, "its log is gone", "--force-new-cluster"),
@@ -310,7 +310,11 @@ def test_damaged_at_start(target):
                 raise Failure(f"{harm.__name__} {pattern}: status {member.proc.returncode}: {said}")
             shutil.rmtree(member.data_dir)
         os.rename(whole, member.data_dir)
+        owner = pathlib.Path(member.data_dir, "member/db.id")
+        text = owner.read_text()
+        cut(owner)
         member.start()
+        expect("db.id, which is written again, and the keys", (owner.read_text(), len(member.contents()[0])), (text, 10))
         cluster.stop()
         return f"{len(AT_START)} kinds of damage"
 

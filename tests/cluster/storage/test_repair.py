@@ -370,8 +370,7 @@ def test_repair_learner_with_wal_dir(target):
         victim.launch()
         until("the learner is published", lambda: ids(voter).get("learner"))
         fill(voter)
-        harms = (lambda m: break_wal(m, wal_dir), lambda m: shutil.rmtree(path(m, "db")),
-                 lambda m: flip(path(m, "db.id")))
+        harms = (lambda m: break_wal(m, wal_dir), lambda m: shutil.rmtree(path(m, "db")))
         for count, harm in enumerate(harms, 1):
             restart_with(victim, harm)
             wait_repaired(victim, count)
