@@ -68,8 +68,10 @@ int datadir_move_aside(const char *dir, enum datadir_place place, enum datadir_m
 /* Durably moves the entries that a restore has built in `dir`/.restore-stage to `dir`. */
 int datadir_move_in(const char *dir, enum datadir_place place);
 
-/* advice.c: the command after which a stopped member has no data (free()), by the rules of
- * lib/util/cluster/advice.h. `wal_dir` is the setting, and may be "". */
+/* advice.c: commands for messages to suggest (free()), by the rules of lib/util/cluster/advice.h. */
+/* The command after which a stopped member has no data. `wal_dir` is the setting, and may be "". */
 char *advice_set_aside(const char *data_dir, const char *wal_dir);
+/* The command that moves a WAL into `wal_dir`, and sets aside the one that is there. */
+char *advice_move_wal(const char *from, const char *wal_dir);
 
 #endif

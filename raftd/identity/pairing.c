@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include "lib/util/cluster/advice.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/fs/same_file.h"
@@ -20,6 +21,7 @@ static char *check_default_place(const char *member_dir, const char *wal_dir,
                                  const struct identity_record *record, bool has_owner)
 {
     CLEANUP(freep) char *usual = xasprintf("%s/" DATA_WAL, member_dir);
+    CLEANUP(freep) char *command = NULL;
     struct wal_head there, configured;
     bool has_other = peek(wal_dir, &configured);
 
@@ -30,10 +32,11 @@ static char *check_default_place(const char *member_dir, const char *wal_dir,
         return NULL;
     if (record == NULL && has_owner && has_other)
         return NULL; /* The directory is from before there were records. */
-    return xasprintf(
-        "the WAL of the keyspace in %s is in %s, but wal-dir is %s%s, as after a "
-        "restore without --wal-dir. Nothing was changed. Start without wal-dir, or restore again with it",
-        member_dir, usual, wal_dir, has_other ? ", which holds another WAL" : "");
+    command = advice_move_wal(usual, wal_dir);
+    return xasprintf("the WAL of the keyspace in %s is in %s, but wal-dir is %s%s, as after a "
+                     "restore without --wal-dir. Nothing was changed. Run `%s` and start again",
+                     member_dir, usual, wal_dir, has_other ? ", which holds another WAL" : "",
+                     command);
 }
 
 char *pairing_check(const char *member_dir, const char *wal_dir,

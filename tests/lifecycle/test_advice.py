@@ -47,6 +47,7 @@ ELSEWHERE = {
     "`member add` has not been run for it": "cluster/consensus/name-waits/join-names-the-differing-members",
     "add each new host with `member add`": "cluster/consensus/member-lists/block-longer-list-makes-no-second-cluster",
     "one start with --force-new-cluster": "cluster/consensus/forks/absent-member-stops-and-keeps-its-fork",
+    "mktemp -d": "cluster/consensus/identity/identity-wal-of-another-keyspace",
     "`conclave clean NAME`": "cluster/operations/clean/only-copies-have-to-be-named",
     "run `conclave join` on the members of the other": "tests/hosts: the steps of docs/emergencies.md",
     "`conclave clean`": "cluster/operations/clean/only-copies-have-to-be-named",
@@ -499,8 +500,7 @@ def test_restore_without_wal_dir(s):
     m.move_aside(["data"])
     succeed(m.tool("conclavectl", "snapshot", "restore", backup, f"--name={m.name}", f"--data-dir={m.data_dir}",
                    f"--initial-cluster={listing([m])}", f"--initial-advertise-peer-urls={m.peer_url}"))
-    expect("the advice", "Start without wal-dir" in s.restart_to_hear(m, "without --wal-dir"), True)
-    m.wal_dir = None
+    shell(m, commands(s.restart_to_hear(m, "without --wal-dir"))[0])
     m.start()
     expect_keys(m)
 
@@ -594,6 +594,18 @@ def test_doctor_advice(s):
     for command in commands(advice):
         shell(m, command, flags, REVISION=revision)
     expect("a write succeeds", bool(put(1)), True)
+
+
+@follows()
+def test_wal_moves_to_another_disk(s):
+    """The procedure of docs/reference/files.md."""
+    m, = s.bootstrap(1, has_wal_dir=False)
+    m.halt()
+    m.wal_dir = os.path.join(m.dir, "ssd")
+    os.mkdir(m.wal_dir)
+    shell(m, f"mv {shlex.quote(member_path(m, 'wal'))}/*.wal {m.wal_dir}")
+    m.start()
+    expect_keys(m)
 
 
 @follows("which the check would delete")

@@ -275,10 +275,10 @@ def test_identity_wal_of_another_keyspace(target):
         exits(m, f"but {old} holds WAL", "Nothing was changed")
         m.proc = None
         restore(m, backup)
-        exits(m, "which holds another WAL", "Start without wal-dir")
+        said = exits(m, "which holds another WAL")
         if digests(old) != evidence:
             raise Failure("the old WAL was changed")
-        cluster.flags = []
+        follow(m, re.search(r"`(mv [^`]+)`", said)[1])
         m.start()
         holds(m, "saved")
         cluster.stop()
