@@ -1,6 +1,7 @@
 """A new or repaired member catches up with one transfer, while clients keep writing."""
 
 import contextlib
+import functools
 import glob
 import os
 import shutil
@@ -16,10 +17,11 @@ HELD = "conclave_raftd_wal_held_bytes"
 NOT_ETCD = "etcd sends another snapshot"
 
 
+@functools.cache
 def log_only(size):
-    """Its comparison fails, so it adds to the log but not to the keyspace."""
+    """A transaction whose comparison fails, so it adds to the log but not to the keyspace."""
     return pb.TxnRequest(compare=[pb.Compare(key=b"absent", target="VERSION", result="EQUAL", version=1)],
-                         success=[pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=bytes(size)))])
+                         success=[pb.RequestOp(request_put=pb.PutRequest(key=b"key", value=bytes(size)))]).SerializeToString()
 
 
 def add_learner_behind(cluster, megabytes):

@@ -6,7 +6,8 @@ import threading
 import time
 
 WAIT_S = 30  # enough for a start or an election on a busy machine
-PAUSE_PER_CPU, LONGEST_PAUSE_S = 8, 0.3
+PAUSE_S, LONGEST_PAUSE_S = 0.02, 0.3
+PAUSE_PER_CPU, PAUSE_PER_WAIT = 12, 0.15
 SHOWN_CHARACTERS = 2000
 _TRUE = object()
 _awaited = {}  # by thread: the descriptions of its waits, the outermost first
@@ -86,10 +87,11 @@ def _cpu_s():
     return time.thread_time() + children.ru_utime + children.ru_stime
 
 
-def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
+def until(what, predicate, timeout_s=WAIT_S, pause_s=PAUSE_S, despite=()):
     """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false.
-    An expensive predicate, such as one that starts a program, is polled less often, unless `pause_s` is 0."""
-    deadline = time.monotonic() + timeout_s
+    Many tests poll at once, so the pauses grow with the time waited and with the predicate's cost, unless `pause_s` is below
+    its default."""
+    start = time.monotonic()
     with _awaiting(what):
         while True:
             error, cpu_s = "", _cpu_s()
@@ -98,9 +100,11 @@ def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
                     return value
             except despite as e:
                 error = f": {e}"
-            if time.monotonic() > deadline:
+            waited_s = time.monotonic() - start
+            if waited_s > timeout_s:
                 raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
-            time.sleep(pause_s and max(pause_s, min(PAUSE_PER_CPU * (_cpu_s() - cpu_s), LONGEST_PAUSE_S)))
+            grown_s = min(max(PAUSE_PER_CPU * (_cpu_s() - cpu_s), PAUSE_PER_WAIT * waited_s), LONGEST_PAUSE_S)
+            time.sleep(pause_s if pause_s < PAUSE_S else max(pause_s, grown_s))
 
 
 def throughout(what, predicate, seconds, pause_s=0.1):

@@ -76,9 +76,9 @@ class ManagedHost:
         (root / "bin").mkdir(parents=True)
         (root / "bin/systemctl").write_text(SYSTEMCTL)
         (root / "bin/systemctl").chmod(0o755)
-        self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}", "OPENSSL_CONF": os.devnull,
+        self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}",
                     "CONCLAVE_BINDIR": str(PREFIX / "bin"), "CONCLAVE_LIBEXECDIR": str(PREFIX / "libexec/conclave"), **env,
-                    **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
+                    **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
 
     def execute(self, *words, status=0):
         """Returns both outputs, as a terminal shows them. `exit_status` has the status."""

@@ -54,7 +54,7 @@ class Pod(Member):
                 **({"CONCLAVE_BOOTSTRAP_SNAPSHOT": SNAPSHOT} if self.cluster.restores else {}),
                 "CONCLAVE_ROOT": f"{self.dir}/{container}-root", "CONCLAVE_BINDIR": str(PREFIX / "bin"),
                 "CONCLAVE_LIBEXECDIR": str(PREFIX / "libexec/conclave"), "TMPDIR": f"{self.dir}/tmp", "PATH": os.environ["PATH"],
-                **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
+                **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
 
     def args(self):
         return [CONCLAVE]

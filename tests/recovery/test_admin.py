@@ -47,7 +47,7 @@ class Host:
         (root / "bin/systemctl").write_text(SYSTEMCTL.format(archive=PREFIX / "libexec/conclave/conclave-archive"))
         (root / "bin/systemctl").chmod(0o755)
         self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}", "TMPDIR": str(root / "tmp"),
-                    **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
+                    **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
         cluster.start()
         subprocess.run(["age-keygen", "-o", root / "key"], check=True, capture_output=True)
         self.recipient = subprocess.check_output(["age-keygen", "-y", root / "key"], text=True).strip()

@@ -264,9 +264,7 @@ class Host(Log):
         self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
         (self.root / "cuts").mkdir()
         (self.root / "conclave-run-test").mkdir()
-        # OpenSSL's own defaults, since a system's configuration may prefer a key exchange that costs many times as much.
-        self.environment = {**os.environ, "OPENSSL_CONF": os.devnull,
-                            "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
+        self.environment = {**os.environ, "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
                             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         estate.hosts.append(self)
 

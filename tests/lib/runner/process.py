@@ -40,6 +40,7 @@ def _prepare(test):
             del os.environ[name]
         # No test depends on the system's CAs, and loading them is most of what the start of a daemon costs.
         os.environ["SSL_CERT_FILE"] = os.devnull
+        os.environ["OPENSSL_CONF"] = str(TESTS / "lib/openssl.cnf")
         storage.choose(test.name)
     os.environ["CONCLAVE_RELEASED"] = " ".join(test.releases)
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
