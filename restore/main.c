@@ -192,7 +192,8 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
     return false;
 }
 
-/* Returns the exit status, which is 0 if a keyspace can be rebuilt from this WAL alone. */
+/* Returns the exit status, which is 0 if a keyspace can be rebuilt from this WAL alone. Opening it
+ * cuts a torn tail off, so the caller must hold the data directory's lock. */
 static int check_wal(const char *dir)
 {
     struct wal_error why = {.text = ""};

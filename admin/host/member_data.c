@@ -70,6 +70,14 @@ bool member_data_is_locked(const char *data_dir, const char *wal_dir)
            (*wal_dir != '\0' && is_locked(wal_dir, ".", &fd));
 }
 
+int member_data_lock(const char *data_dir, int *ret_fd)
+{
+    if (is_locked(data_dir, DATA_LOCK, ret_fd))
+        return admin_fail("%s is in use by a member that " UNIT_MEMBER " did not start; stop it",
+                          data_dir);
+    return 0;
+}
+
 bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
                            const char *address)
 {
@@ -116,8 +124,8 @@ int member_data_move_aside(const char *data_dir, const char *wal_dir)
     CLEANUP(closep) int lock = -1;
     int r;
 
-    if (is_locked(data_dir, DATA_LOCK, &lock))
-        return admin_fail(MEMBER_DATA_IN_USE, data_dir);
+    if (member_data_lock(data_dir, &lock) < 0)
+        return -1;
     /* The WAL goes first, since wal-dir may be inside member/. */
     if (*wal_dir != '\0' && move_aside(wal_dir, DATADIR_WAL) < 0)
         return -1;

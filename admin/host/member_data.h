@@ -14,8 +14,6 @@
         .usage = "with --data-dir: the directory of the WAL, if that is elsewhere"                 \
     }
 
-#define MEMBER_DATA_IN_USE "%s is in use by a member that " UNIT_MEMBER " did not start; stop it"
-
 struct member_dirs {
     const char *data, *wal, *trust; /* The last two may be "". */
     bool is_configured;             /* `data` is this host's own, and may be missing. */
@@ -24,6 +22,8 @@ struct member_dirs {
 int member_dirs_choose(struct arena *pool, const struct ctl_args *args, struct member_dirs *ret);
 /* Whether a member, a proxy or etcd runs on either directory. */
 bool member_data_is_locked(const char *data_dir, const char *wal_dir);
+/* No member starts until *ret_fd, which must be -1, is closed. Fails, with a report, if one runs. */
+int member_data_lock(const char *data_dir, int *ret_fd);
 
 /* Whether the data is that of a current member in `list`. Data
  * that does not name its member yet counts if the list has a member at `address`. */

@@ -100,6 +100,8 @@ static int check_reach(const char *dir, const char *own)
 
 static int check_member_dirs(const struct managed *m)
 {
+    CLEANUP(closep) int lock = -1;
+
     const char *former =
         m->has_config ? admin_setting(&m->settings, "data-dir") : admin_path(ADMIN_STATE_DIR);
     const char *granted = strcmp(m->data_dir, former) != 0 ? m->data_dir : NULL;
@@ -119,7 +121,7 @@ static int check_member_dirs(const struct managed *m)
     if (check_state_link() < 0 || check_room(m->data_dir) < 0 ||
         (*m->wal_dir != '\0' && check_room(m->wal_dir) < 0))
         return -1;
-    return member_data_is_locked(m->data_dir, "") ? admin_fail(MEMBER_DATA_IN_USE, m->data_dir) : 0;
+    return member_data_lock(m->data_dir, &lock);
 }
 
 static int check_config(const struct managed *m)

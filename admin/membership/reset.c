@@ -120,16 +120,26 @@ static int check_wal(const struct member_dirs *dirs)
 
     if (admin_run(&(struct admin_run){.argv = argv, .err = &why}) == 0)
         return 0;
-    return admin_fail("the WAL cannot rebuild the keyspace, so nothing was changed: %s",
+    return admin_fail("the WAL cannot rebuild the keyspace, so that stays in place: %s",
                       why.len != 0 ? (const char *)why.data : "its check has failed");
 }
 
-static int reset_keyspace(const char *data_dir)
+static int confirm_reset(const struct ctl_args *args, const char *what, const char *data_dir)
 {
-    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, data_dir);
-    CLEANUP(freep) char *first = xasprintf("%s/" DATA_MEMBER "/" DATA_DB_CORRUPT, data_dir);
-    CLEANUP(freep) char *aside = tree_unused_path(first);
+    return admin_confirm(ctl_args_bool(args, "yes") || !isatty(STDIN_FILENO),
+                         "The %s in %s will be set aside.", what, data_dir);
+}
 
+static int reset_keyspace(const struct ctl_args *args, const struct member_dirs *dirs)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_MEMBER_DB, dirs->data);
+    CLEANUP(freep) char *first = xasprintf("%s/" DATA_MEMBER "/" DATA_DB_CORRUPT, dirs->data);
+    CLEANUP(freep) char *aside = tree_unused_path(first);
+    CLEANUP(closep) int lock = -1;
+
+    if (member_data_lock(dirs->data, &lock) < 0 || check_wal(dirs) < 0 ||
+        confirm_reset(args, "keyspace", dirs->data) < 0)
+        return -1;
     if (rename(db, aside) < 0)
         return admin_fail_path(db, errno);
     admin_changed(true);
@@ -159,15 +169,14 @@ static int reset_data(const struct ctl_args *args)
         return -1;
     if (member_data_is_locked(dirs.data, dirs.wal))
         return admin_fail("a member or proxy runs on %s; stop it first", dirs.data);
-    if (is_part && check_wal(&dirs) < 0)
-        return -1;
-    is_used = datadir_use_of(dirs.data) != DATADIR_UNUSED || wal_dir_has_segments(dirs.wal);
-    if (is_used && admin_confirm(ctl_args_bool(args, "yes") || !isatty(STDIN_FILENO),
-                                 "The %s in %s will be set aside.", is_part ? "keyspace" : "data",
-                                 dirs.data) < 0)
-        return -1;
     if (is_part)
-        return reset_keyspace(dirs.data);
+        return reset_keyspace(args, &dirs);
+    is_used = datadir_use_of(dirs.data) != DATADIR_UNUSED || wal_dir_has_segments(dirs.wal);
+    if (*dirs.wal == '\0' && !dirs.is_configured && datadir_has(dirs.data, DATA_MEMBER_DB) &&
+        !datadir_has(dirs.data, DATA_MEMBER_WAL))
+        admin_warn("%s has no WAL. If the member has a wal-dir, give --wal-dir too.", dirs.data);
+    if (is_used && confirm_reset(args, "data", dirs.data) < 0)
+        return -1;
     if (member_data_move_aside(dirs.data, dirs.wal) < 0)
         return -1;
     if (is_new)

@@ -1,6 +1,8 @@
 """`conclave clean` and `conclave reset --data-dir`, on a member's real files and on made-up old data."""
 
+import contextlib
 import errno
+import fcntl
 import json
 import subprocess
 from pathlib import Path
@@ -8,7 +10,8 @@ from pathlib import Path
 from tests.cluster.operations.test_adopt_record import record_in
 from tests.cluster.shared.backups import must
 from tests.cluster.shared.host_status import site
-from tests.lib import expect, expect_in, options
+from tests.cluster.shared.terminal import Terminal
+from tests.lib import Cluster, Failure, expect, expect_in, options, until
 
 REDUNDANT = ["etcd-20270101-120000"]
 PRECIOUS = ["before-restore-1", "etcd-3.5-1.bak", "member/db.corrupt.2", "member/db.kept-a", "member/entries.kept-1-2-3",
@@ -98,6 +101,35 @@ def test_reset_refuses_a_mistyped_directory(target):
         expect("the other directory's files", Path(host.dir, "other/member/file").exists())
         host.file.write_text(host.file.read_text().replace(f"data-dir: {host.data_dir}", f"data-dir: {host.dir}/lost"))
         expect_in("has no data to set aside", run(host.command("reset", f"--data-dir={host.dir}/lost/")))
+
+
+def test_no_member_starts_while_its_keyspace_is_reset(target):
+    with Cluster(1) as cluster:
+        member, = cluster.start().members
+        with member.client() as client:
+            client.put("key", "kept")
+        member.stop()
+        with Terminal([target.program, "reset", "--keyspace", f"--data-dir={member.data_dir}"]) as terminal:
+            until("reset asks", lambda: b"will be set aside" in terminal.read())
+            with open(f"{member.data_dir}/lock", encoding="ascii") as lock, contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                raise Failure("a member could start during the question")
+            terminal.type(b"yes\n")
+            expect(lambda: f"the status after {terminal.shown}", terminal.end(), 0)
+        member.start()
+        with member.client() as client:
+            expect("the rebuilt value", client.get("key")[0].value, b"kept")
+
+
+def test_reset_asks_for_a_forgotten_wal_dir(target):
+    with Cluster(1) as cluster:
+        member, = cluster.members
+        member.flags = [f"--wal-dir={member.dir}/wal"]
+        member.start()
+        member.stop()
+        expect_in("give --wal-dir too", run([target.program, "reset", f"--data-dir={member.data_dir}"]))
+        run([target.program, "reset", f"--data-dir={member.data_dir}", *member.flags])
+        expect("the segments that are left", list(Path(member.dir, "wal").glob("*.wal")), [])
 
 
 @options(namespaces=True)
