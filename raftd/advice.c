@@ -128,6 +128,21 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
 
 /* The empty --config-file keeps out the package's file, which may be another member's and may list
  * members that are gone. */
+/* As in etcd, the list follows from any other name than "default". */
+static char *own_cluster_flag(const struct raftd_self *self)
+{
+    CLEANUP(buf_fini) struct buf flag = BUF_INIT;
+    CLEANUP(freep) char *word = NULL;
+
+    if (strcmp(self->name, "default") != 0)
+        return xstrdup("");
+    for (size_t i = 0; i < self->advertise_urls.count; i++)
+        buf_appendf(&flag, "%sdefault=%s", i > 0 ? "," : "", self->advertise_urls.items[i]);
+    buf_append_u8(&flag, '\0');
+    word = advice_word((const char *)flag.data);
+    return xasprintf(" --initial-cluster=%s", word);
+}
+
 char *raftd_advice_restore(const struct raftd_self *self)
 {
     bool has_wal_dir = *self->conf->wal_dir != '\0';
@@ -135,14 +150,16 @@ char *raftd_advice_restore(const struct raftd_self *self)
     CLEANUP(freep) char *wal = advice_path(self->conf->wal_dir);
     CLEANUP(freep) char *name = advice_word(self->name);
     CLEANUP(freep) char *urls = peer_urls(self);
+    CLEANUP(freep) char *cluster = own_cluster_flag(self);
 
     if (is_managed(self))
         return xstrdup("conclave restore FILE");
     if (in_pod())
         return xstrdup("helm install NEW_RELEASE CHART --set restore.location=LOCATION");
     return xasprintf("conclave restore FILE --config-file= --name=%s --data-dir=%s%s%s "
-                     "--initial-advertise-peer-urls=%s",
-                     name, data, has_wal_dir ? " --wal-dir=" : "", has_wal_dir ? wal : "", urls);
+                     "--initial-advertise-peer-urls=%s%s",
+                     name, data, has_wal_dir ? " --wal-dir=" : "", has_wal_dir ? wal : "", urls,
+                     cluster);
 }
 
 char *raftd_advice_quorum(void)

@@ -201,12 +201,10 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "with --data-dir: also let this host bootstrap a cluster again"},
-    /* It is rarely of use, and raftd's error names it when it is. */
     {.name = "keyspace",
-     .hidden = true,
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "with --data-dir: keep the WAL, from which the keyspace is then rebuilt"},
+     .usage = "with --data-dir: set only the keyspace aside, if the WAL can rebuild it"},
     {.name = "this-is-a-copy",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
@@ -222,7 +220,7 @@ const struct admin_command admin_reset = {
         {.use = "reset",
          .summary = "Empty a stopped member, or make a cloned machine forget its original",
          .description =
-             "With --data-dir, it sets the data there aside, and changes nothing else.\n\n"
+             "With --data-dir, it sets the data there aside, and changes nothing else. It asks only at a terminal.\n\n"
              "Without that flag, it is for a clone: it stops the units, sets the data and the configuration\n"
              "aside, and drops the keys. The cluster and the original are not changed. It refuses unless the\n"
              "original responds, since a host that has moved looks like a copy; see conclave renumber --help.",

@@ -145,7 +145,7 @@ static int run(const struct ctl_args *args)
         if (check_name(&old, *name) < 0)
             return -1;
     if (old.count == 0)
-        return admin_result(describe(&old), "Nothing is set aside on this host.");
+        return admin_result(describe(&old), "Nothing is set aside in %s.", dirs.data);
     if (!admin_wants_json())
         print_list(&pool, &old, args);
     FOR_EACH(item, old.items, old.count)

@@ -371,10 +371,12 @@ static int run(const struct ctl_args *args)
     if ((*name != '\0' && take_name(name) < 0) || managed_open(&m, args) < 0)
         return -1;
     if (!m.settings.is_member || !datadir_has_data(m.data_dir, m.wal_dir))
-        return admin_fail("this host has no member's data; run this command on a surviving member, "
-                          "or %s",
-                          host_or_pod("see conclave restore --help",
-                                      "install a release with the Helm value restore.location"));
+        return admin_fail(
+            "this host has no member's data; run this command on a surviving member, "
+            "or %s",
+            host_or_pod(
+                "see conclave restore --help. For a member without a configuration file, see docs/deployments.md#plain-flags",
+                "install a release with the Helm value restore.location"));
     if (in_pod())
         return force_in_pod(&m, args);
     if (m.settings.is_managed && m.host.is_removed && is_forced(&m)) {

@@ -154,8 +154,8 @@ class Scene:
         self.cluster = cluster
         self.seen = ""
 
-    def machine(self, has_wal_dir=True, **settings):
-        m = Machine(self.cluster, f"n{len(self.cluster.members) + 1}", has_wal_dir,
+    def machine(self, has_wal_dir=True, name="", **settings):
+        m = Machine(self.cluster, name or f"n{len(self.cluster.members) + 1}", has_wal_dir,
                     **{"strict-reconfig-check": "false", **settings})  # The check refuses changes for the first 5 s.
         m.data_dir = os.path.join(m.dir, "it's data")
         m.wal_dir = m.wal_dir and os.path.join(m.dir, "a $wal")
@@ -275,7 +275,7 @@ def restore(s, m, phrase, backup):
 
 @follows("and start again to rebuild the keyspace", "No other voter has a copy", "conclave restore FILE --config-file= --name")
 def test_corrupt_keyspace(s):
-    m, = s.bootstrap(1)
+    m, = s.bootstrap(1, name="default")  # A restore derives no initial-cluster from this name.
     backup = s.backup(m)
     m.halt()
     break_keyspace(m)
