@@ -1,8 +1,11 @@
 // The servers of a test, which servers.py starts and stops on request, and a client for their API.
 
 import {execFile} from 'node:child_process';
+import http from 'node:http';
+import https from 'node:https';
 import net from 'node:net';
 import readline from 'node:readline';
+import {text as readText} from 'node:stream/consumers';
 import {setTimeout as pause} from 'node:timers/promises';
 
 export const options = JSON.parse(process.env.CONSOLE_TEST);
@@ -18,6 +21,13 @@ async function request(method, args) {
   const {result, error} = await new Promise((resolve) => waiting.push(resolve));
   if (error) throw new Error(error);
   return result;
+}
+
+/** Some tests send thousands of requests, and each would cost several times as much with fetch(). */
+async function post(url, json, headers = {}) {
+  const response = await new Promise((resolve, reject) =>
+    (url.startsWith('https:') ? https : http).request(url, {method: 'POST', headers}, resolve).on('error', reject).end(JSON.stringify(json)));
+  return {status: response.statusCode, text: await readText(response)};
 }
 
 export const base64 = (data) => Buffer.from(data).toString('base64');
@@ -70,16 +80,13 @@ export class Cluster {
 
   /** A v3 call as root, such as call('kv/range', {key}). It logs in again when its token has become invalid. */
   async call(path, body = {}, at = this.entry) {
-    const post = (route, json, headers) =>
-      fetch(`${at.url}/v3/${route}`, {method: 'POST', body: JSON.stringify(json), headers});
     for (let attempt = 0; ; attempt++) {
       if (this.authEnabled && !this.token)
-        this.token = (await (await post('auth/authenticate', {name: 'root', password: PASSWORD})).json()).token;
-      const response = await post(path, body, this.token ? {Authorization: this.token} : {});
-      const text = await response.text();
-      if (response.ok) return JSON.parse(text);
+        this.token = JSON.parse((await post(`${at.url}/v3/auth/authenticate`, {name: 'root', password: PASSWORD})).text).token;
+      const {status, text} = await post(`${at.url}/v3/${path}`, body, this.token ? {Authorization: this.token} : {});
+      if (status === 200) return JSON.parse(text);
       if (attempt === 3 || !/invalid auth token|revision of auth store is old/.test(text))
-        throw new Error(`${path}: ${response.status} ${text}`);
+        throw new Error(`${path}: ${status} ${text}`);
       this.token = undefined;
     }
   }

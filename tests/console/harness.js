@@ -14,6 +14,9 @@ export {PASSWORD, base64, prefixRange} from './cluster.js';
 const require = createRequire(`${options.modules}/`);
 const WIDE = {width: 1360, height: 850};
 const NARROW = {width: 390, height: 760};
+// Fewer processes exchange fewer messages. A page lives too briefly to repay V8 for optimizing and for collecting garbage.
+const FLAGS = ['--no-proxy-server', '--disable-gpu', '--in-process-gpu', '--enable-features=NetworkServiceInProcess2,CDPScreenshotNewSurface',
+  '--js-flags=--no-opt --single-threaded-gc --min-semi-space-size=32'];
 // Chromium logs these for every response that is not 2xx and for every server that is down.
 const NETWORK_NOISE = /^Failed to load resource|^WebSocket connection to /;
 
@@ -35,6 +38,28 @@ export async function closeBrowser() {
   await browser?.close();
 }
 
+/** The page is still laid out for its viewport, but Chromium draws only the pixels of the window. */
+async function shrinkWindow(page) {
+  const session = await page.context().newCDPSession(page);
+  const {windowId} = await session.send('Browser.getWindowForTarget');
+  await session.send('Browser.setWindowBounds', {windowId, bounds: {width: 1, height: 1}});
+  await session.detach();
+}
+
+/**
+ * Reporting each request to Playwright takes a third of a page's load, so it begins only when a test routes or awaits requests.
+ * Playwright has no public switch for this.
+ */
+async function reportRequestsOnDemand(page) {
+  const session = page._connection.toImpl(page).delegate._mainFrameSession._client;
+  let reporting;
+  const report = () => reporting ??= session.send('Network.enable');
+  const route = page.route.bind(page);
+  page.route = (...args) => report().then(() => route(...args));
+  page.on('newListener', (event) => /^(request|response)/.test(event) && report());
+  await session.send('Network.disable');
+}
+
 export class TestContext {
   /** Page errors, console errors and CSP violations. */
   problems = [];
@@ -53,10 +78,7 @@ export class TestContext {
 
   /** Opens a route in a page with its own storage, at a member or proxy, and logs in unless `user` is null. */
   async open(route, {at = this.cluster.proxy, user = 'root'} = {}) {
-    browser ??= await require('playwright-core').chromium.launch({
-      executablePath: options.chromium,
-      args: ['--no-proxy-server', '--disable-gpu'],
-    });
+    browser ??= await require('playwright-core').chromium.launch({executablePath: options.chromium, args: FLAGS});
     const page = await browser.newPage({viewport: WIDE, ignoreHTTPSErrors: true, reducedMotion: 'reduce', locale: 'en-US'});
     this.pages.push(page);
     page.setDefaultTimeout(DEADLINE_MS);
@@ -65,9 +87,11 @@ export class TestContext {
       if (message.type() === 'error' && !NETWORK_NOISE.test(message.text())) this.problems.push(`console: ${message.text()}`);
     });
     await page.addInitScript(() => {
-      window.buttonClicks = 0;
-      document.addEventListener('click', ({target}) => window.buttonClicks += Number(target.closest('button') !== null), true);
+      document.addEventListener('pointerdown', () => window.isClickLost = true, true);
+      document.addEventListener('click', ({target}) => window.isClickLost &&= target.closest('button') === null, true);
     });
+    await shrinkWindow(page);
+    await reportRequestsOnDemand(page);
     await page.goto(`${at.url}/console/${route}`);
     if (user) await login(page, user);
     return page;
@@ -112,11 +136,9 @@ export function see(scope, text) {
  */
 export async function press(scope, name) {
   const target = scope.getByRole('button', {name, exact: true});
-  const clicks = () => target.page().evaluate(() => `${window.buttonClicks} since ${performance.timeOrigin}`);
-  const before = await clicks();
   await until(`a click reaches ${name}`, async () => {
     await target.click();
-    return clicks().then((after) => after !== before, (error) => {
+    return target.page().evaluate(() => !window.isClickLost).catch((error) => {
       if (!error.message.includes('Execution context was destroyed')) throw error;
       return true;
     });
@@ -174,6 +196,7 @@ export async function screenshots(page, name) {
   await shoot('narrow', 'light');
   const excess = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   await page.setViewportSize(WIDE);
+  await shrinkWindow(page);
   assert.ok(excess <= 0, `${name} is ${excess} px wider than a phone`);
 }
 

@@ -18,6 +18,8 @@ from tests.lib import BUILD, TESTS, Failure, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Member, Target
 
+NODE_FLAGS = ["--no-opt", "--min-semi-space-size=32"]  # as for the pages in harness.js
+
 
 class Servers:
     """Each public method is a request of cluster.js."""
@@ -60,7 +62,7 @@ class Servers:
             flags = ["--cert-file", self.certs.path("server.pem"), "--key-file", self.certs.path("server.key"),
                      "--peer-client-cert-auth", *self.peer_flags, *flags]
         if size > 1:  # An election that the browser's load causes would fail the request in flight.
-            flags = ["--election-timeout", "3000", *flags]
+            flags = ["--election-timeout", "3000", "--heartbeat-interval", "300", *flags]
         target = Target.from_environment()
         members = Cluster(target, size, ["--bcrypt-cost", "4", *flags], tls=self.certs if tls else None)
         self.clusters[members.dir] = (members, Cluster(target, 0, self.peer_flags if tls else []))
@@ -127,7 +129,7 @@ def run_node(**settings):
         settings |= {"channel": theirs.fileno(), "modules": str(BUILD / "console"), "chromium": shutil.which("chromium-headless-shell"),
                      "ca": certs.path("bundle.pem")}
         environment = {**os.environ, "CONSOLE_TEST": json.dumps(settings), "NODE_EXTRA_CA_CERTS": settings["ca"]}
-        node = subprocess.Popen(["node", TESTS / "console/main.js"], env=environment, pass_fds=[theirs.fileno()])
+        node = subprocess.Popen(["node", *NODE_FLAGS, TESTS / "console/main.js"], env=environment, pass_fds=[theirs.fileno()])
         theirs.close()
         try:
             serve_requests(ours.makefile("rw"), servers)
