@@ -8,6 +8,7 @@ server without data.
 """
 
 import contextlib
+import functools
 import glob
 import json
 import os
@@ -22,13 +23,15 @@ import urllib.request
 
 import psycopg2
 
-from tests.lib import until
+from tests.lib import checks
 from tests.lib.harness import reap
 from tests.lib.observation import Log
 from tests.lib.ports import free_port
 from tests.lib.processes import kill_descendants, processes
 
 PATIENCE_S = 180  # A node that returns runs a crash recovery and pg_rewind first.
+
+until = functools.partial(checks.until, pause_s=0.5)  # Each poll costs Patroni a query, or PostgreSQL a process.
 
 
 def say(what, value=None):
@@ -62,7 +65,7 @@ class Node(Log):
             json.dump(self.settings(endpoint), f)
 
     def settings(self, endpoint):
-        local = {"fsync": "off", "unix_socket_directories": self.directory}
+        local = {"fsync": "off", "jit": "off", "unix_socket_directories": self.directory}
         return {
             "scope": "check", "name": self.name,
             "restapi": {"listen": f"127.0.0.1:{self.api_port}", "connect_address": f"127.0.0.1:{self.api_port}"},
@@ -83,9 +86,11 @@ class Node(Log):
     def start(self):
         user = {"user": "postgres", "group": pwd.getpwnam("postgres").pw_gid, "extra_groups": []} \
             if os.geteuid() == 0 else {}
+        # Under the runner's prefix, this user would find no bytecode, and could not write any.
+        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPYCACHEPREFIX"}
         with open(self.log_path, "ab") as log:
             self.proc = subprocess.Popen(["patroni", self.config], stdout=log, stderr=log, cwd=self.directory,
-                                         start_new_session=True, **user)
+                                         env=environment, start_new_session=True, **user)
 
     def is_a(self, role):
         return ask(f"{self.api}/{role}")[0] == 200
@@ -129,7 +134,7 @@ class Node(Log):
 
         self.proc.kill()
         self.proc.wait()
-        until("PostgreSQL is gone", none_left)
+        checks.until("PostgreSQL is gone", none_left)
 
 
 def leads(node):

@@ -12,7 +12,7 @@ import subprocess
 import threading
 import urllib.request
 
-from tests.lib import BUILD, Failure, Skip, options, until
+from tests.lib import BUILD, Failure, Skip, options, part, until
 from tests.lib.harness import Cluster, Target
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -30,7 +30,7 @@ CLIENTS = {
     "discovery": ("discovery.py", 1, ["packages:clients"]),
     "patroni": ("patroni.py", 1, ["packages:clients"]),
 }
-CASES = {f"{name}/{route}": (*client, route) for name, client in CLIENTS.items() for route in ("direct", "proxy")}
+ROUTES = ["direct", "proxy"]
 
 
 def has_version(member):
@@ -38,9 +38,11 @@ def has_version(member):
         return json.load(answer)["etcdcluster"] != "not_decided"
 
 
-def observe(target, size, script):
+def observe(target, size, script, route="direct"):
     """What the script says with a new cluster of that size; it may ask to have a daemon killed."""
     with Cluster(target, size, ["--bcrypt-cost=4"] + ["--enable-v2"] * target.is_etcd).start() as cluster:
+        if route == "proxy":
+            cluster.start_proxies()
         member = cluster.members[0]
         # Setting it uses up an index of API 2, and scripts print indexes.
         until("the cluster's version is set", lambda: has_version(member))
@@ -63,17 +65,21 @@ def observe(target, size, script):
     return p.returncode, lines
 
 
-@options(cases=CASES, name="{}", needs=lambda case: ["install", *case[2]], timeout_s=TIMEOUT_S + 120)
-def test_client(case, target):
-    script, size, _, route = case
-    if route == "proxy":
-        if target.is_etcd:
-            raise Skip("etcd's proxy serves only the v2 API")
-        os.environ["CLUSTER_PROXY"] = "1"
-    with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        ours, theirs = pool.map(lambda server: observe(server, size, script), (target, Target("etcd")))
+def compare(ours, theirs):
     if ours[0] != 0 or ours != theirs:
         pairs = itertools.zip_longest(ours[1], theirs[1], fillvalue="(nothing)")
-        raise Failure("\n".join([f"{script}: status {ours[0]}, with etcd {theirs[0]}",
+        raise Failure("\n".join([f"status {ours[0]}, with etcd {theirs[0]}",
                                  *(f"conclave {a[:300]}\netcd     {b[:300]}" for a, b in pairs if a != b)]))
     return f"{len(ours[1])} observations"
+
+
+@options(cases=CLIENTS, name="{}", parts=ROUTES, needs=lambda case: ["install", *case[2]], timeout_s=2 * TIMEOUT_S + 120)
+def test_client(case, target, parts=None):
+    script, size, _ = case
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        theirs = pool.submit(observe, Target("etcd"), size, script)
+        for route in parts or ROUTES:
+            with part(route) as result:
+                if route == "proxy" and target.is_etcd:
+                    raise Skip("etcd's proxy serves only the v2 API")
+                result.remark = compare(observe(target, size, script, route), theirs.result())
