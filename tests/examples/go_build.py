@@ -1,5 +1,6 @@
 """Builds a Go example with Debian's copy of etcd's Go client, without a network."""
 
+import fcntl
 import os
 import pathlib
 
@@ -22,6 +23,8 @@ def build(source, program):
     (folder / "main.go").write_text(text)
     environment = {"PATH": os.environ["PATH"], "GOENV": "off", "GO111MODULE": "off", "GOPROXY": "off",
                    "GOPATH": str(GOPATH), "GOCACHE": str(BUILD / "go/cache"), "GOGC": "400"}
-    succeeds("go", "build", "-gcflags=all=-N -l -dwarf=false", "-gcflags=std=", "-ldflags=-s -w", "-o", program, "main.go",
-             cwd=folder, env=environment)
+    with (BUILD / "go/lock").open("w") as lock:  # Concurrent builds would each compile the packages that they share.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        succeeds("go", "build", "-gcflags=all=-N -l -dwarf=false", "-gcflags=std=", "-ldflags=-s -w", "-o", program, "main.go",
+                 cwd=folder, env=environment)
     return program

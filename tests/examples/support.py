@@ -106,7 +106,7 @@ class Site(contextlib.ExitStack):
 
     def plan(self, members, flags=(), tls=None):
         """A cluster that is not started yet. Programs will use its first member."""
-        self.cluster = self.enter_context(Cluster(self.target, members, flags, tls))
+        self.cluster = self.enter_context(Cluster(self.target, members, ["--bcrypt-cost=4", *flags], tls))
         self.use(self.cluster.members[0])
         return self.cluster.members[0]
 

@@ -307,7 +307,7 @@ def test_v2_recipes_report_a_server_without_v2():
 
 def test_v2_recipes_log_in():
     with Site() as site:
-        site.plan(1, ["--bcrypt-cost=4"]).cluster.start()
+        site.plan(1).cluster.start()
         site.enable_v2_logins()
         site.start(EXAMPLES / "node-monitor.sh", "report", "a")
         site.start(EXAMPLES / "node-monitor.sh", "watch").wait_for("a up")

@@ -89,7 +89,7 @@ def test_recovers():
 def test_with_auth_and_tls():
     with Site() as site:
         certs = site.enter_context(Certs())
-        member = site.plan(1, [*certs.flags, "--bcrypt-cost=4", f"--audit-log={site.dir}/audit.log"], certs)
+        member = site.plan(1, [*certs.flags, f"--audit-log={site.dir}/audit.log"], certs)
         (site.dir / "secret").write_text("0123456789abcdef" * 2)
         site.cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={site.dir}/secret,ttl=3s")
         site.cluster.start()
