@@ -42,8 +42,11 @@ static inline bool memory_has(const uint8_t masked[MARK_BYTES])
             ssize_t n = pread(mem, window, MIN(sizeof(window), to - from), (off_t)from);
 
             for (ssize_t i = 0; i + MARK_BYTES <= n && !found; i++) {
+                const uint8_t *next = memchr(window + i, masked[0] ^ MARK_KEY, (size_t)(n - i));
                 size_t same = 0;
 
+                if (next == NULL || (i = next - window) + MARK_BYTES > n)
+                    break;
                 while (same < MARK_BYTES && (window[i + (ssize_t)same] ^ MARK_KEY) == masked[same])
                     same++;
                 found = same == MARK_BYTES;

@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include <xxhash.h>
 #include "lib/proto/gatewayd_raftd.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -25,9 +26,7 @@ enum { SNAP_BYTES = 3 << 20, SNAP_CHUNK = 64 << 10, SNAP_WINDOW = 256 << 10 };
 
 static uint64_t mix(uint64_t h, struct bytes v)
 {
-    for (size_t i = 0; i < v.len; i++)
-        h = (h ^ v.data[i]) * 0x100000001b3u;
-    return h;
+    return XXH3_64bits_withSeed(v.data, v.len, h);
 }
 
 /* ---- the fake keyspace ---- */
@@ -598,7 +597,8 @@ struct cluster *cluster_new(int count, const char *conf)
 {
     struct cluster *c = xcalloc(1, sizeof(*c));
 
-    strcpy(c->dir, "/tmp/conclave-test-raftd-XXXXXX");
+    snprintf(c->dir, sizeof(c->dir), "%s/conclave-test-raftd-XXXXXX",
+             getenv("CLUSTER_TEST_DIR") != NULL ? getenv("CLUSTER_TEST_DIR") : "/tmp");
     cr_assert_not_null(mkdtemp(c->dir));
     c->loop = loop_new();
     c->count = count;

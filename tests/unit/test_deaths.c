@@ -8,11 +8,11 @@
 #include "lib/log/log.h"
 #include "supervisor/children/deaths.h"
 
-enum { LIFE_MS = 2000 };
+enum { LIFE_MS = 2000, START_MS = 1000000, END_OF_DAY_MS = START_MS + 24 * 3600 * 1000 };
 
 static char log_path[] = "/tmp/test_deaths-XXXXXX";
 static struct deaths deaths;
-static uint64_t now_ms = 1000000;
+static uint64_t now_ms = START_MS;
 static int line_count; /* at the last call of lines() */
 
 static void open_log(void)
@@ -51,11 +51,8 @@ static int lines(char *ret_last, size_t size)
     return line_count = n;
 }
 
-/* True: it was told. */
-static bool dies(int wait_status, const char *last_words)
+static void add_death(int wait_status, const char *last_words)
 {
-    char last[2048];
-    int before = line_count;
     bool was_quiet = deaths_is_pause(&deaths, now_ms);
 
     now_ms += LIFE_MS;
@@ -66,6 +63,15 @@ static bool dies(int wait_status, const char *last_words)
                                         .was_quiet = was_quiet,
                                         .now_ms = now_ms});
     now_ms += 5000 - LIFE_MS;
+}
+
+/* True: it was told. */
+static bool dies(int wait_status, const char *last_words)
+{
+    char last[2048];
+    int before = line_count;
+
+    add_death(wait_status, last_words);
     return lines(last, sizeof(last)) > before;
 }
 
@@ -86,12 +92,16 @@ Test(deaths, a_row_is_told_ever_more_rarely)
     expect("stored (pid 7) was ended by signal 11 (Segmentation fault); starting it again\n");
     cr_assert(dies(SIGSEGV, NULL));
     cr_assert(!deaths_is_row(&deaths));
-    while (now_ms < 1000000 + 24 * 3600 * 1000) {
-        bool is_pause = deaths_is_pause(&deaths, now_ms);
+    while (now_ms < END_OF_DAY_MS) {
+        char last[2048];
+        int before = line_count;
 
-        cr_assert_eq(dies(SIGSEGV, NULL), !is_pause);
-        if (is_pause)
-            continue;
+        while (now_ms < END_OF_DAY_MS && deaths_is_pause(&deaths, now_ms))
+            add_death(SIGSEGV, NULL);
+        cr_assert_eq(lines(last, sizeof(last)), before, "a death was told during a pause");
+        if (now_ms >= END_OF_DAY_MS)
+            break;
+        cr_assert(dies(SIGSEGV, NULL));
         expect(". That is a bug: please report it");
         if (told++ > 0) {
             cr_assert_geq(now_ms - told_ms, pause_ms);
@@ -123,12 +133,14 @@ Test(deaths, another_reason_ends_the_pause)
 /* A full disk is met in one place, then in another. */
 Test(deaths, reasons_that_take_turns_are_told_as_rarely)
 {
-    int told = 0;
+    char last[2048];
+    int told;
 
-    while (now_ms < 1000000 + 24 * 3600 * 1000) {
-        told += dies(1 << 8, "write: No space left on device");
-        told += dies(1 << 8, "new segment: No space left on device");
+    while (now_ms < END_OF_DAY_MS) {
+        add_death(1 << 8, "write: No space left on device");
+        add_death(1 << 8, "new segment: No space left on device");
     }
+    told = lines(last, sizeof(last));
     cr_assert(told < 40, "%d times in a day", told);
 }
 

@@ -24,7 +24,6 @@ FILES = dict(sorted((BUILT | FORGOTTEN).items()))
 SOURCES = {program: "".join((TOP / file).read_text() for file in files) for program, files in FILES.items()}
 EXHAUSTIVE = {
     "bbolt": ["each_bit_of_the_structure_flipped"],
-    "deaths": ["a_row_is_told_ever_more_rarely", "reasons_that_take_turns_are_told_as_rarely"],
     "fair": ["a_lone_flood_keeps_its_rate_and_a_light_client_its_latency"],
     "json_encoder": ["equals_the_whole_encoder"],
     "kv_index": ["equals_model_mostly_puts"],
