@@ -40,14 +40,14 @@ def _run_at(nodes, body, alone):
         raise Failure("\n".join(problems))
 
 
-def at_every_node(*setups, v2=False, alone=False, prepare=None):
+def at_every_node(*setups, v2=False, alone=False, prepare=None, only=MODES):
     """Makes a test for each setup, by default "plain" and "tls", from a function of a node and its endpoint.
     With `v2`, the namespace proxy is left out. With `alone`, the nodes come one at a time, and the member last.
-    `prepare` is called once, with the running deployment."""
+    `prepare` is called once, with the running deployment. `only` names the modes, if the test is not about all."""
     setups = setups or ("plain", "tls")
 
     def decorate(body):
-        def test(setup=setups[0], modes=MODES, wait_s=60.0):
+        def test(setup=setups[0], modes=only, wait_s=60.0):
             expect(f"{modes} are among {MODES}", set(modes) <= set(MODES))
             proxies = [mode for mode in PROXY_MODES if mode in modes and not (v2 and mode == "namespace")]
             if not proxies and "member" not in modes:

@@ -12,11 +12,9 @@ CROWD = 300
 HANDSHAKE_RECORD = b"\x16"
 
 
-@at_every_node("tls", alone=True)
+@at_every_node("tls", alone=True, only=("proxy", "member"))
 def test_crowd_of_handshakes(node, e):
     """Each turn of the loop that leaves handshakes waiting has served one, so the turns cannot outnumber the clients."""
-    if node.mode not in ("member", "proxy"):
-        return
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if most < 2 * CROWD:
         raise Skip(f"a process may open only {most} files")
@@ -37,10 +35,8 @@ def test_crowd_of_handshakes(node, e):
         expect(f"{turns} deferrals are in proportion to the clients", turns <= 2 * CROWD)
 
 
-@at_every_node("tls")
+@at_every_node("tls", only=("member",))
 def test_crowd_may_be_slow(node, e):
-    if node.mode != "member":
-        return
     with contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(e.connect_tcp()) for _ in range(CROWD)]
         late, hello = stack.enter_context(e.connect_tcp()), client_hello(e)
@@ -53,10 +49,8 @@ def test_crowd_may_be_slow(node, e):
         expect("the responses to late hellos", {sock.recv(1) for sock in [*crowd, late]}, {HANDSHAKE_RECORD})
 
 
-@at_every_node("tls", alone=True)
+@at_every_node("tls", only=("member",))
 def test_silent_connections_make_no_crowd(node, e):
-    if node.mode != "member":
-        return
     with contextlib.ExitStack() as stack:
         for sock in [stack.enter_context(e.connect_tcp()) for _ in range(CROWD)]:
             sock.settimeout(100)  # A crowd would get 120 s.
