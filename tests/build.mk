@@ -14,10 +14,12 @@ include $(DEPENDENCY_FILES)
 COLD ?= admin archive ctl discover restore supervisor trustd gatewayd/status \
 	$(addprefix lib/,cli client conf console daemon datadir offsite sandbox settings stream survey tls trust) \
 	$(addprefix raftd/,birth identity logs members repair)
-$(COLD:=/%.o): CFLAGS := $(CFLAGS:-O2=-Og)
+# The sanitized build has -Og everywhere. There these folders get -O0, and calls in place of ASan's inline checks.
+ASAN_CALLS = --param asan-instrumentation-with-call-threshold=0
+$(COLD:=/%.o): CFLAGS := $(patsubst -O2,-Og,$(patsubst -Og,-O0 $(ASAN_CALLS),$(CFLAGS)))
 
 # The unit tests' own code is built in the quickest way that still guards its buffers.
-QUICK_ASAN = -fno-sanitize=undefined -fno-sanitize-address-use-after-scope --param asan-instrumentation-with-call-threshold=0
+QUICK_ASAN = -fno-sanitize=undefined -fno-sanitize-address-use-after-scope $(ASAN_CALLS)
 tests/unit/%.o: CFLAGS += -O0 -U_FORTIFY_SOURCE
 tests/unit/test_%.o: CFLAGS += $(if $(findstring -fsanitize=,$(AM_CFLAGS)),$(QUICK_ASAN))
 # It tests inline functions, so they need UBSan there.
@@ -25,8 +27,10 @@ tests/unit/test_util.o: QUICK_ASAN =
 # Searches spend their time in these.
 tests/unit/test_uploader_role.o tests/unit/wal_disk.o: CFLAGS += -O2
 tests/unit/%: private LDFLAGS += $(UNIT_LINKER)
+# It wraps dlsym, which a static ASan calls before any instrumented code may run.
+tests/unit/test_ipc_newer_nng: private LDFLAGS := $(filter-out -static-%,$(LDFLAGS))
 
-.PHONY: built-sources check-programs install-served install-on-demand
+.PHONY: built-sources check-programs install-served install-on-demand install-servers
 built-sources: $(BUILT_SOURCES)
 check-programs: $(check_PROGRAMS)
 
@@ -44,3 +48,8 @@ install-served: built-sources
 
 install-on-demand: built-sources
 	$(MAKE) install-conclavelibexecPROGRAMS conclavelibexec_PROGRAMS='$(filter $(PROGRAM) %/$(PROGRAM),$(conclavelibexec_PROGRAMS))'
+
+# Members and proxies, without any tool.
+install-servers:
+	$(MAKE) install-binPROGRAMS install-conclavelibexecPROGRAMS bin_PROGRAMS=conclave \
+		conclavelibexec_PROGRAMS='$(SERVED) proxyd/proxyd'

@@ -33,7 +33,7 @@ make_in() {
     shift
     if command -v ld.gold >/dev/null; then linker=-fuse-ld=gold; fi
     for target in "$@"; do
-        case $target in all | install) wholes+=("$target") ;; *) programs+=("$target") ;; esac
+        case $target in all | install*) wholes+=("$target") ;; *) programs+=("$target") ;; esac
     done
     for target in built-sources "${wholes[@]}" "${programs[*]}"; do
         # shellcheck disable=SC2086
@@ -49,9 +49,10 @@ need_gcc() { # TARGET...
 
 need_install() { need_gcc install; }
 
+# With the shared runtime, most calls of a function would first look up its thread-local variables.
 need_asan() { # TARGET...
     configure_in "$top/build/check-asan" "$(compiler gcc)" "-Og -g1" --enable-werror --enable-asan --enable-ubsan \
-        --prefix="$top/build/check-asan-root"
+        --prefix="$top/build/check-asan-root" LDFLAGS="-static-libasan -static-libubsan"
     make_in build/check-asan "$@"
 }
 

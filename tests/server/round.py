@@ -96,8 +96,8 @@ class Round:
             client.thread.start()
         threading.Thread(target=self.notice_freezes, daemon=True).start()
         self.daemons = {node: node.daemons() for node in d.nodes}
-        self.is_instrumented = self.valgrind or any(
-            "libasan" in read(f"/proc/{pid}/maps") for pid in self.daemons[d.members[0]].values())
+        with open(self.target.program, "rb") as program:
+            self.is_instrumented = self.valgrind or b"__asan_init" in program.read()
         self.settle()
         self.begin_calm()
 

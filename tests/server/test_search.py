@@ -26,8 +26,8 @@ def search(name, target, seed, steps, seconds, only, valgrind=False):
 
 
 # Four seeds in a row have each combination of TLS and auth. Unless told otherwise, they divide the kinds of step.
-@options(seeds=[6, 7], long_seeds=range(1, 9), in_long={"steps": ALL_STEPS}, needs=["asan:install"], namespaces=True,
-         timeout_s=600)
+@options(seeds=[6, 7], long_seeds=range(1, 9), in_long={"steps": ALL_STEPS}, needs=["asan:install-servers"],
+         namespaces=True, timeout_s=600)
 def test_sanitized(seed, steps=0, seconds=0.0, only=()):
     if not (steps or seconds):
         only = only or KINDS[seed % 4::4]
