@@ -94,15 +94,13 @@ static void write_key(const char *name, EVP_PKEY *key, bool is_private)
 static void make_keys(void)
 {
     EVP_PKEY *rsa = EVP_RSA_gen(2048), *ec256 = EVP_EC_gen("P-256"), *ec384 = EVP_EC_gen("P-384"),
-             *ec521 = EVP_EC_gen("P-521"), *ed = EVP_PKEY_Q_keygen(NULL, NULL, "ED25519"),
-             *other = EVP_RSA_gen(2048);
+             *ec521 = EVP_EC_gen("P-521"), *ed = EVP_PKEY_Q_keygen(NULL, NULL, "ED25519");
     CLEANUP(freep) char *secret = NULL;
     FILE *f;
 
     cr_assert_not_null(mkdtemp(directory));
     write_key("rsa.key", rsa, true);
     write_key("rsa.pub", rsa, false);
-    write_key("other.key", other, true);
     write_key("ec256.key", ec256, true);
     write_key("ec256.pub", ec256, false);
     write_key("ec384.key", ec384, true);
@@ -114,7 +112,6 @@ static void make_keys(void)
     fputs("a secret shared by all members", f);
     fclose(f);
     EVP_PKEY_free(rsa);
-    EVP_PKEY_free(other);
     EVP_PKEY_free(ec256);
     EVP_PKEY_free(ec384);
     EVP_PKEY_free(ec521);
@@ -218,8 +215,11 @@ Test(auth_jwt, what_was_changed_is_not_taken)
 Test(auth_jwt, the_algorithm_is_not_the_token_s_choice)
 {
     struct auth_jwt *rs, *ps, *other, *hs, *public_only;
+    EVP_PKEY *other_key = EVP_RSA_gen(2048);
 
     make_keys();
+    write_key("other.key", other_key, true);
+    EVP_PKEY_free(other_key);
     rs = open_jwt("RS256", "rsa.key", "rsa.pub");
     ps = open_jwt("PS256", "rsa.key", NULL);
     other = open_jwt("RS256", "other.key", NULL);

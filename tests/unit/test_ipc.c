@@ -161,8 +161,10 @@ static void queue(struct end *e, uint64_t id, size_t len, bool secret)
     if (secret)
         ipc_link_set_secret(e->link);
     p = buf_reserve(b, len);
-    for (size_t i = 0; i < len; i++)
+    for (size_t i = 0; i < MIN(len, (size_t)256); i++)
         p[i] = (uint8_t)(i + id);
+    for (size_t done = 256; done < len; done *= 2)
+        memcpy(p + done, p, MIN(done, len - done));
     b->len += len;
     ipc_link_end(e->link);
 }
