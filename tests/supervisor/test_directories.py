@@ -60,7 +60,8 @@ def test_wal_of_another():
                    f"{wal} is in use by another member" in other.log() or
                   "/member/wal is in use by another member" in other.log())
             os.unlink(other.log_path)
-            shutil.rmtree(other.data)
+            expect("whether the data directory exists, which the first start has made", os.path.exists(other.data), not flags)
+            shutil.rmtree(other.data, ignore_errors=True)
             os.makedirs(other.data + "/member")
             os.symlink(wal, other.data + "/member/wal")
         m.end(signal.SIGKILL)
