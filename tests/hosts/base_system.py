@@ -7,13 +7,14 @@ import platform
 import re
 from pathlib import Path
 
-from tests.hosts.workspace import WORK, fresh, locked, run, shell
+from tests.hosts.workspace import LAYERS, WORK, fresh, locked, run, shell
 from tests.lib import TOP
 
-# Runs in the new root. The scenarios install etcd often, and reload systemd more than a thousand times, which runs every
-# generator and parses every wanted unit. The timers of apt would also compete with a test for its lock.
+# Runs in the new root. The scenarios reload systemd more than a thousand times, which runs every generator and parses every
+# wanted unit. The timers of apt would compete with a test for its lock, and each run of apt would start debconf and logind.
 SLIM = """
     for deb in opt/etcd/*.deb; do dpkg-deb -R $deb tree; dpkg-deb -Znone -b tree $deb; rm -r tree; done
+    rm -f etc/apt/apt.conf.d/70debconf usr/share/dbus-1/system-services/org.freedesktop.login1.service
     rm -rf etc/systemd/system/{getty,sysinit,timers}.target.wants
     cd lib/systemd
     find system-generators -type f ! -name systemd-fstab-generator -delete
@@ -40,6 +41,16 @@ def _place(name, recipe):
 
 def root():
     return _place("root", root_packages() + SLIM)
+
+
+def with_conclave():
+    """The root with the packages "new" installed, as a list of the overlay's lower directories."""
+    return f"{LAYERS}/conclave:{root()}"
+
+
+def with_etcd():
+    """The same with Debian's etcd too, which is not enabled and has never run."""
+    return f"{LAYERS}/etcd:{with_conclave()}"
 
 
 def _bootstrap(target, release, sources, script, *options):

@@ -16,16 +16,18 @@ from tests.lib import expect
 from tests.lib.wire import b64
 
 PREFIX = "/shop/load/"
+# The average pause between two writes through one proxy, or to one list of members. A shorter outage can go unnoticed.
+PAUSE_S = 0.2
+SHORTEST_PAUSE_S = 0.02
 
 
 class Client(threading.Thread):
-    def __init__(self, number, host, addresses, login):
+    def __init__(self, number, host, addresses, login, pause_s=PAUSE_S):
         super().__init__(daemon=True)
         self.number, self.host, self.login, self.headers = number, host, login, {}
         self.connections = [http.client.HTTPConnection(address, 2379, timeout=60) for address in addresses]
-        self.stopping = threading.Event()
-        # An average. A shorter outage can go unnoticed, but the scenarios with a login have more hosts to keep busy.
-        self.pause = 0.1 if login else 0.04
+        self.stopping, self.waking = threading.Event(), threading.Event()
+        self.pause_s, self.goal = pause_s, 0  # It hurries until it has written `goal` keys.
         self.written, self.failures, self.stale = [], [], []
         self.requests = self.repeated = 0
 
@@ -70,13 +72,20 @@ class Client(threading.Thread):
     def run(self):
         with open(self.host.network) as network:
             expect("cannot enter the host's network", ctypes.CDLL(None).setns(network.fileno(), 0) == 0)
-        while not self.stopping.wait(self.pause * random.uniform(0.5, 1.5)):
+        while not self.stopping.is_set():
             key = f"{PREFIX}{self.number}/{self.requests}"
             if self.call("put", key):
                 answer = self.call("range", key)
                 if answer and not answer.get("kvs"):
                     self.stale.append(key)
                 self.written.append(key)
+            self.waking.wait(SHORTEST_PAUSE_S if len(self.written) < self.goal else self.pause_s * random.uniform(0.5, 1.5))
+            self.waking.clear()
+
+    def stop(self):
+        self.stopping.set()
+        self.waking.set()
+        self.join()
 
 
 class Load:
@@ -87,7 +96,7 @@ class Load:
         ring, proxies = [member.address for member in members] * 3, [host, *others] * 5
         places = [(host, ring[i:i + 3]) for i in range(4) if members] + [(h, ["127.0.0.1"]) for h in proxies[:5]]
         login = user and {"name": user, "password": password}
-        self.clients = [Client(i, *place, login) for i, place in enumerate(places)]
+        self.clients = [Client(i, *place, login, PAUSE_S * places.count(place)) for i, place in enumerate(places)]
         self.excused = set()
         for client in self.clients:
             client.start()
@@ -97,9 +106,11 @@ class Load:
         return [client for client in self.clients if not client.stopping.is_set()]
 
     def advance(self):
-        goals = [(client, len(client.written) + 6) for client in self.running()]
-        eventually("writes of every client", lambda: all(len(client.written) >= goal for client, goal in goals),
-                   pause_s=0.05)
+        clients = self.running()
+        for client in clients:
+            client.goal = len(client.written) + 6
+            client.waking.set()
+        eventually("writes of every client", lambda: all(len(client.written) >= client.goal for client in clients), pause_s=0.05)
 
     def take_failures(self):
         self.advance()
@@ -113,8 +124,7 @@ class Load:
         """Ends the clients on a host that is about to go down."""
         for client in self.running():
             if client.host is host:
-                client.stopping.set()
-                client.join()
+                client.stop()
 
     @contextlib.contextmanager
     def without(self, host):
@@ -122,7 +132,7 @@ class Load:
         self.leave(host)
         yield
         for client in paused:
-            self.clients.append(Client(len(self.clients), host, ["127.0.0.1"], client.login))
+            self.clients.append(Client(len(self.clients), host, ["127.0.0.1"], client.login, client.pause_s))
             self.clients[-1].start()
 
     def acknowledged(self):
@@ -150,8 +160,7 @@ class Load:
     def finish(self):
         self.check()
         for client in self.clients:
-            client.stopping.set()
-            client.join()
+            client.stop()
         self.verify()
         return (f"{sum(c.requests for c in self.clients)} requests, "
                 f"{sum(c.repeated for c in self.clients)} of the direct ones needed another member")

@@ -5,6 +5,7 @@ import base64
 import contextlib
 import glob
 import http.client
+import itertools
 import json
 import os
 import shutil
@@ -24,6 +25,7 @@ from tests.lib.wire import b64
 PKI = SCRATCH / "pki"
 DEMOTION = "Demoting self ("
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+FAST_PAUSE_S, SLOW_PAUSE_S = 0.02, 0.25  # between two writes to one member
 ROOT, APP = ("root", "secret"), ("app", "other secret")
 
 
@@ -88,13 +90,12 @@ class Writer(threading.Thread):
     def __init__(self, address):
         super().__init__(daemon=True)
         self.client, self.address = Client(address, APP, timeout=10), address
-        self.acknowledged, self.ending = [], threading.Event()
+        self.acknowledged, self.pause_s = [], SLOW_PAUSE_S
         self.start()
 
     def run(self):
-        attempt = 0
-        while not self.ending.wait(0.02):
-            attempt += 1
+        for attempt in itertools.count(1):
+            time.sleep(self.pause_s)
             key, began = f"app/load/{self.address}/{attempt}", time.monotonic()
             try:
                 header = self.client.call("kv/put", key=b64(key), value=b64(key))["header"]
@@ -108,6 +109,17 @@ class Writers:
 
     def __init__(self):
         self.writers = [Writer(address) for address in ADDRESSES]
+
+    @contextlib.contextmanager
+    def hurry(self):
+        """The writers are fast in here, and make some writes at its beginning and its end."""
+        for writer in self.writers:
+            writer.pause_s = FAST_PAUSE_S
+        self.advance()
+        yield
+        self.advance()
+        for writer in self.writers:
+            writer.pause_s = SLOW_PAUSE_S
 
     def advance(self):
         goals = [(writer, len(writer.acknowledged) + 20) for writer in self.writers]

@@ -66,6 +66,9 @@ def _make_network():
 
 def _work(action, groups):
     try:
+        for group in groups:  # so that their CPU time is that of the whole test
+            (group / "worker").mkdir()
+            (group / "worker/cgroup.procs").write_text("0")
         _call("unshare", CLONE_NEWNS | CLONE_NEWNET)
         _make_network()
         return {"result": action(groups)}

@@ -166,10 +166,10 @@ class Host:
 
 
 class Site:
-    """The hosts of one scenario, at 10.0.0.1 and up, and what its steps share."""
+    """The hosts of one scenario, at 10.0.0.1 and up, and what its steps share. `other_roots` is by the names of hosts."""
 
-    def __init__(self, groups, names, root=None):
-        self.hosts = [Host(name, i + 1, groups, root) for i, name in enumerate(names)]
+    def __init__(self, groups, names, root=None, **other_roots):
+        self.hosts = [Host(name, i + 1, groups, other_roots.get(name, root)) for i, name in enumerate(names)]
         vars(self).update({host.name: host for host in self.hosts})
         self.load = None  # a clients.Load; it is checked after every step
         self.planned_exits = []  # log lines

@@ -5,7 +5,7 @@ import random
 import time
 from pathlib import Path
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.etcd_users import ADDRESSES, APP, PKI, ROOT, Client, LockHolder, Patroni, Writers, key_range
 from tests.hosts.machines import at_once, eventually
 from tests.hosts.workspace import SCRATCH, run, shell
@@ -24,7 +24,6 @@ CERTIFICATES = """
         -addext subjectAltName=IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3"""
 
 DEBIAN_ETCD = """
-    ln -s /dev/null /run/systemd/system/etcd.service; dpkg -i /opt/etcd/*.deb; rm /run/systemd/system/etcd.service
     chown -R etcd /etc/pki
     cat >/etc/default/etcd <<EOF
 ETCD_LISTEN_CLIENT_URLS=https://{address}:2379
@@ -42,7 +41,7 @@ EOF
     mkdir -p /etc/systemd/system/conclave-adopt.service.d
     printf '[Service]\\nEnvironmentFile=-/run/kill_at\\nRestart=no\\n' \\
         >/etc/systemd/system/conclave-adopt.service.d/kill_at.conf
-    systemctl daemon-reload; systemctl enable etcd"""
+    systemctl enable etcd"""
 
 ADOPT, RETURN = "adopt --yes", "adopt --undo --yes"
 # A unit that is about to start is not active yet.
@@ -58,7 +57,7 @@ class Site(machines.Site):
     for which Patroni's default of 10 s would assert a speed."""
 
     def __init__(self, groups, megabytes, etcd="", patience_s=30):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_etcd())
         self.megabytes, self.etcd, self.patience_s = megabytes, etcd, patience_s
         self.state = self.writers = self.patroni = self.lock = None
         self.lease, self.changes = 0, 0
@@ -98,10 +97,9 @@ class Site(machines.Site):
 
     def move(self, action):
         """Calls action(host) on all hosts under load. Returns the pauses, and the time that it all took."""
-        self.writers.advance()
-        began = time.monotonic()
-        at_once(self.hosts, action)
-        self.writers.advance()
+        with self.writers.hurry():
+            began = time.monotonic()
+            at_once(self.hosts, action)
         return *self.writers.pauses(began), time.monotonic() - began
 
 
@@ -140,7 +138,6 @@ def etcd_has_data_and_clients(s):
 
     def prepare(host):
         host.boot()
-        host.install()
         host.receive(PKI, "/etc")
         host.receive(library, "/root/")
         host.sh(DEBIAN_ETCD.format(address=host.address))

@@ -1,4 +1,4 @@
-"""Builds the Debian packages and the hosts' root. This is the need "debs": `python3 -m tests.hosts.packages`, as root,
+"""Builds the Debian packages and the hosts' roots. This is the need "debs": `python3 -m tests.hosts.packages`, as root,
 after the need "install". It writes only below build/hosts, and exits with 77 if this machine cannot boot containers."""
 
 import fcntl
@@ -12,7 +12,7 @@ import sys
 from tests.hosts import base_system
 from tests.hosts.isolation import isolated
 from tests.hosts.machines import Host, at_once
-from tests.hosts.workspace import DEBS, SCRATCH, WORK, fresh, locked, run, shell
+from tests.hosts.workspace import DEBS, LAYERS, SCRATCH, WORK, fresh, locked, run, shell
 from tests.lib import BUILD, TESTS, TOP, Failure
 from tests.lib.places import GCC_BUILD, objects_of_usual_build
 
@@ -20,6 +20,9 @@ SKIP_STATUS = 77
 CHECKOUT, MANIFEST = WORK / "checkout", WORK / "checkout.json"
 OBJECTS = "build/debian"  # the build directory of debian/rules
 FAST_COMPRESSION = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
+# An overlay cannot rename a directory of a lower layer, so the trust directory is left to systemd-tmpfiles at the boot.
+INSTALL_CONCLAVE = "dpkg -i /debs/new/conclave_*.deb /debs/new/conclave-client_*.deb; rmdir /var/lib/conclave_trust/* /var/lib/conclave_trust"
+INSTALL_ETCD = "dpkg -i /opt/etcd/*.deb; rm /etc/systemd/system/multi-user.target.wants/etcd.service"
 
 
 def build(source, target, *options, ccache=True, zone="UTC", **variables):
@@ -86,10 +89,30 @@ def renumber(source, target):
               'dpkg-deb -Znone -b tree .; rm -r tree', deb, cwd=target)
 
 
+def install_in_layers(groups):
+    """An installation costs more than a boot, so the scenarios that are not about it share one."""
+    for number, (name, root, script) in enumerate(
+            [("conclave", base_system.root(), INSTALL_CONCLAVE), ("etcd", base_system.with_conclave(), INSTALL_ETCD)], 1):
+        host = Host(name, number, groups, root)
+        host.spawn(f"--bind-ro={DEBS}:/debs", "--console=pipe", "sh", "-ec", script)
+        if host.nspawn.wait(600) != 0:
+            raise Failure(f"the installation of {name} has failed:\n{host.console()}")
+        shell('tar -c -C "$1/upper" --numeric-owner --exclude=./etc/{hostname,hosts,machine-id,resolv.conf} . | tar -x',
+              host.root.parent, cwd=fresh(LAYERS / name))
+
+
+def make_layers():
+    stamp, inputs_now = LAYERS / "inputs", f"{base_system.root()} {MANIFEST.stat().st_mtime_ns} {INSTALL_CONCLAVE} {INSTALL_ETCD}"
+    if not stamp.exists() or stamp.read_text() != inputs_now:
+        stamp.unlink(missing_ok=True)
+        isolated(install_in_layers)
+        stamp.write_text(inputs_now)
+
+
 def build_revision(revision):
     """Takes a git revision, or the version of a release. The packages are kept for the next run."""
     with locked(WORK / "revision.lock"):
-        _build_revision(shell('top=$PWD; . tests/build.sh; commit_of "$1"', revision))
+        _build_revision(shell('top=$PWD; . tests/build.sh; commit_of "$1"', revision).strip())
 
 
 def _build_revision(revision):
@@ -132,6 +155,7 @@ def main():
         return SKIP_STATUS
     try:
         at_once([base_system.make_root, build_checkout], lambda make: make())
+        make_layers()
     except Failure as e:
         return str(e)
     return 0

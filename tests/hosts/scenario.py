@@ -35,7 +35,7 @@ def report_cpu(groups):
     """The runner's own figure lacks the processes that still run when the scenario ends."""
     for path in (group / "cpu.stat" for group in groups):
         if path.exists() and (found := re.search(r"usage_usec (\d+)", path.read_text())):
-            print(f"the hosts have used {int(found[1]) / 1e6:.0f} s of CPU")
+            print(f"the test and its hosts have used {int(found[1]) / 1e6:.0f} s of CPU")
 
 
 def take_all(name, make_site, steps, groups):

@@ -2,7 +2,7 @@
 
 import json
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, invite, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually
@@ -16,7 +16,7 @@ UNITS = "conclave-trust conclave conclave-proxy"
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "copy"])
+        super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "copy"], base_system.with_conclave())
         self.book = Runbook(self.hosts)
         self.members = [self.n1, self.n2, self.n3]
         self.tokens, self.identity = {}, None
@@ -78,7 +78,6 @@ def expect_powerless(s, name, role="", advice="`conclave reset`"):
 
 def cluster_forms(s):
     at_once(s.hosts, Host.boot)
-    at_once(s.hosts, Host.install)
     s.n1.sh("conclave init --no-auth")
     first = invite(s.n1)
     s.tokens = {"": first["member_token"], "--proxy": first["proxy_token"],

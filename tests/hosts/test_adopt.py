@@ -4,7 +4,7 @@ import json
 import re
 import threading
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.adoption import FILES, adopt, interrupt, waits_for
 from tests.hosts.machines import at_once, eventually, kill_before
 from tests.hosts.scenario import live, scenario
@@ -26,7 +26,6 @@ CERTIFICATES = """
 
 # One file of each kind: world-readable, shared through a group, owned by etcd, root's in etcd's directory.
 DEBIAN_ETCD = """
-    ln -s /dev/null /run/systemd/system/etcd.service; dpkg -i /opt/etcd/*.deb; rm /run/systemd/system/etcd.service
     groupadd --system tls; usermod -aG tls etcd; cd /etc/pki
     chmod 644 *.pem; chgrp tls member.key; chmod 640 member.key; chown etcd jwt.key
     install -m 644 ca.pem /var/lib/etcd; install -o etcd -m 600 member.key peer.key
@@ -47,7 +46,7 @@ EOF
 Environment=ETCD_PEER_CERT_FILE=/etc/pki/member.pem "ETCD_PEER_KEY_FILE=/etc/pki/peer.key"
 Environment=ETCD_PEER_TRUSTED_CA_FILE=/var/lib/etcd/ca.pem ETCD_PEER_CLIENT_CERT_AUTH=true
 EOF
-    systemctl daemon-reload; systemctl enable etcd; systemctl start --no-block etcd"""
+    systemctl enable etcd; systemctl start --no-block etcd"""
 
 DISCARD = "--undo --discard-writes"
 ETCD_DATA = "cd /var/lib/etcd/default; find . -type f | sort | xargs sha256sum"
@@ -91,7 +90,7 @@ class Writer(threading.Thread):
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_etcd())
         self.state, self.acknowledged = None, []
 
     def read_state(self, host):
@@ -119,7 +118,6 @@ def etcd_has_data(s):
 
     def prepare(host):
         host.boot()
-        host.install()
         host.receive(PKI, "/etc")
         host.sh(DEBIAN_ETCD.format(address=host.address))
 

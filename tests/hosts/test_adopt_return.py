@@ -9,7 +9,7 @@ import re
 import threading
 from pathlib import Path
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.adoption import adopt, waits_for
 from tests.hosts.machines import at_once, eventually, kill_before
 from tests.hosts.scenario import live, scenario
@@ -23,7 +23,6 @@ ADMIN = "conclavectl --endpoints unix:///run/conclave/admin.sock"
 FILES = "find /etc/conclave /etc/systemd /var/lib/etcd /srv /var/lib/conclave/for-etcd* -type f -printf '%p %s %T@\\n' 2>&1 | sort"
 
 DEBIAN_ETCD = """
-    ln -s /dev/null /run/systemd/system/etcd.service; dpkg -i /opt/etcd/*.deb; rm /run/systemd/system/etcd.service
     install -d -o etcd -g etcd /srv/etcd
     cat >/etc/default/etcd <<EOF
 ETCD_LISTEN_CLIENT_URLS=http://{address}:2379
@@ -35,7 +34,7 @@ ETCD_ENABLE_V2=true
 ETCD_BCRYPT_COST=4
 {more}
 EOF
-    systemctl daemon-reload; systemctl enable etcd; systemctl start --no-block etcd"""
+    systemctl enable etcd; systemctl start --no-block etcd"""
 
 
 def ctl(hosts, *words, user="root:secret"):
@@ -68,7 +67,7 @@ class Writer(threading.Thread):
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_etcd())
         self.attempts, self.acknowledged, self.state, self.cluster_ids = 0, [], None, set()
 
     def write(self):
@@ -113,7 +112,6 @@ class Site(machines.Site):
 def cluster_is_adopted_and_changed(s):
     def prepare(host):
         host.boot()
-        host.install()
         host.sh(DEBIAN_ETCD.format(address=host.address, more="ETCD_WAL_DIR=/srv/etcd/wal" if host is s.n2 else ""))
 
     at_once(s.hosts, prepare)

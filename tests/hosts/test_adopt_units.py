@@ -1,6 +1,6 @@
 """`conclave adopt` on one host: refusals, a unit of somebody's own, and an etcd.service that runs Conclave."""
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.adoption import FILES, adopt, interrupt
 from tests.hosts.scenario import live, scenario
 from tests.lib import expect, expect_in
@@ -48,12 +48,11 @@ EOF
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["own"])
+        super().__init__(groups, ["own"], base_system.with_conclave())
 
 
 def etcd_runs_in_its_own_unit(s):
     s.own.boot()
-    s.own.install()
     s.own.sh(OWN_UNIT)
 
 

@@ -1,6 +1,6 @@
 """auto-membership with the units, as docs/reference/settings.md describes it: the loss of a majority, and an old disk."""
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, voters
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.scenario import live, scenario
@@ -28,7 +28,7 @@ peer-transport-security:
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_conclave())
 
 
 def expect_whole(s):
@@ -39,7 +39,6 @@ def expect_whole(s):
 
 def cluster_forms(s):
     at_once(s.hosts, Host.boot)
-    at_once(s.hosts, Host.install)
     with Certs() as certificates:
         certificates.sign("peer", "ca", "member", "subjectAltName=IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3")
         for number, host in enumerate(s.hosts, 1):

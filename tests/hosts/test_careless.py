@@ -66,7 +66,7 @@ class Site(machines.Site):
     def start_writer(self, host):
         with self.lock:
             writer = self.writers[host] = Client(len(self.writers) + len(self.retired), host, ["127.0.0.1"], None)
-        writer.pause, writer.connections[0].timeout = 0.3, 3
+        writer.pause_s, writer.connections[0].timeout = 0.3, 3
         writer.start()
 
     def stop_writer(self, host):

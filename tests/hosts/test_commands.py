@@ -3,7 +3,7 @@
 import json
 import re
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, TRUST, UNTOUCHED, expect_members, follow, invite, ip, refused, refused_soon, result
 from tests.hosts.clients import Load
 from tests.hosts.machines import Host, at_once, eventually, kill_before
@@ -14,13 +14,12 @@ from tests.lib import expect, expect_in
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_conclave())
         self.tokens = {}
 
 
 def hosts_boot(s):
     at_once(s.hosts, Host.boot)
-    at_once(s.hosts, Host.install)
     for i, host in enumerate(s.hosts, 1):
         ip(host, f"address add fd00::{i}/64 dev eth0 nodad")
         host.sh("echo 10.0.0.2 n2 >>/etc/hosts" if host is not s.n2 else "grep '127.0.1.1 n2' /etc/hosts")

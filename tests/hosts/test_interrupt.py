@@ -6,7 +6,7 @@ import random
 from functools import partial
 from pathlib import Path
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import TRUST, result
 from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.scenario import live, scenario
@@ -16,7 +16,7 @@ from tests.lib import expect
 
 class Site(machines.Site):
     def __init__(self, groups, seed, stride):
-        super().__init__(groups, ["n1", "n2", "n3"])
+        super().__init__(groups, ["n1", "n2", "n3"], base_system.with_conclave())
         self.seed, self.stride, self.kills, self.tokens = seed, stride, 0, {}
 
     def survive(self, host, command, done_if=None):
@@ -55,7 +55,6 @@ def hosts_boot(s):
     library = SCRATCH / "kill_at.so"
     run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("kill_at.c")])
     at_once(s.hosts, Host.boot)
-    at_once(s.hosts, Host.install)
     for host in s.hosts:
         host.receive(library, "/root/")
     at_once(s.hosts, lambda host: host.sh("conclave leave --force --yes"))  # It also succeeds with nothing to leave.

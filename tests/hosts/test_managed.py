@@ -174,6 +174,12 @@ def removed_member_loses_access(s):
     s.wait_until_whole()
 
 
+def lifetime_becomes_long_again(s):
+    """From here on, a certificate that is refused has not simply expired."""
+    s.n1.sh("conclave cert lifetime 90d")
+    at_once(s.joined(), lambda host: host.wait(f"conclave cert renew; openssl x509 -in {TRUST}/host.pem -noout -checkend 86400"))
+
+
 def all_hosts_upgrade_at_once(s):
     at_once(s.hosts, lambda host: host.offer("new"))
     s.book.follow("Upgrade the hosts", 1)
@@ -320,6 +326,7 @@ STEPS = [
     setting_changes,
     member_leaves,
     removed_member_loses_access,
+    lifetime_becomes_long_again,
     all_hosts_upgrade_at_once,
     leader_reboots,
     backup_is_made,

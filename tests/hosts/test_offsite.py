@@ -4,7 +4,7 @@ ones are restored from a bucket to a chosen second. The application host keeps i
 import json
 import time
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import PATIENT, TRUST
 from tests.hosts.backups import await_archive, give_credentials, own_status, put_file, resumption
 from tests.hosts.machines import Host, at_once, eventually
@@ -15,7 +15,7 @@ from tests.lib import bucket, expect, expect_in
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"])
+        super().__init__(groups, ["n1", "n2", "n3", "n4", "n5", "app"], base_system.with_conclave())
         self.book = Runbook(self.hosts)
         self.bucket = bucket.Bucket(name="backups", address="10.0.0.254")
         self.shop = self.key = self.chosen = self.kept = self.old_member = self.resumption = None
@@ -38,7 +38,6 @@ def offsite_status(host):
 
 def cluster_forms_with_a_login(s):
     at_once(s.hosts, Host.boot)
-    at_once(s.hosts, Host.install)
     s.book.follow("Form the cluster")
     s.book.follow("Create a user for the application")
     s.shop = f"conclavectl {PATIENT} --user shop:{s.n1.sh('cat shop.password').strip()}"
@@ -151,7 +150,6 @@ def host_at_a_former_address_is_followed_without_a_command(s):
     s.n4.pull_plug()
     s.n4.wipe()
     s.n4.boot()
-    s.n4.install()
     give_credentials(s, s.n4)
     put_file(s.n4, "backup.key", s.key)
     said = s.n4.sh("conclave restore s3://backups/prod --credentials-file bucket.env --identity backup.key --yes")

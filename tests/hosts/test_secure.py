@@ -3,7 +3,7 @@
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, refuses, secure
 from tests.hosts.clients import Load
 from tests.hosts.machines import at_once
@@ -16,7 +16,7 @@ ROOT = "--user root:secret"
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "late"])
+        super().__init__(groups, ["n1", "n2", "n3", "spare", "app", "late"], base_system.with_conclave())
         self.members = self.hosts[:3]
         self.tokens = {}
 
@@ -24,7 +24,6 @@ class Site(machines.Site):
 def open_cluster_runs(s):
     def start(host):
         host.boot()
-        host.install()
         host.sh(f"""conclave setup --insecure --name "our shop" --encrypt=false n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
                     sed -i 's/^cluster:$/&\\n  spares: {{spare: 10.0.0.4}}/' {CONFIG}
                     printf '{OWN_LINES}' >>{CONFIG}

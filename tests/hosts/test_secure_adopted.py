@@ -6,7 +6,7 @@ import json
 import re
 import ssl
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, refuses, secure
 from tests.hosts.clients import Client, Load
 from tests.hosts.machines import at_once, eventually
@@ -62,7 +62,7 @@ ETCD_QUOTA_BACKEND_BYTES=4294967296
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "n4"])
+        super().__init__(groups, ["n1", "n2", "n3", "n4"], base_system.with_etcd(), n4=base_system.with_conclave())
         self.members, self.tokens, self.issued = self.hosts[:3], {}, None
 
 
@@ -107,7 +107,6 @@ class DirectLoad(Load):
 def adopt_etcd(s, settings):
     def prepare(host):
         host.boot()
-        host.install()
         host.sh(f"printf '{NAMES}' >>/etc/hosts")
         if PKI.exists():
             host.receive(PKI, "/etc")
@@ -116,9 +115,7 @@ def adopt_etcd(s, settings):
             listen = {"n1": "http://0.0.0.0:2379", "n2": "http://10.0.0.2:2379,http://127.0.0.1:2379"}
             text = settings.format(address=host.address, number=host.name[1],
                                    listen=listen.get(host.name, f"http://{host.address}:2379"))
-            host.sh(f"""ln -s /dev/null /run/systemd/system/etcd.service; dpkg -i /opt/etcd/*.deb
-                        rm /run/systemd/system/etcd.service; echo '{text}' >/etc/default/etcd
-                        systemctl daemon-reload; systemctl enable etcd; systemctl start etcd""")
+            host.sh(f"echo '{text}' >/etc/default/etcd; systemctl enable etcd; systemctl start etcd")
 
     at_once(s.hosts, prepare)
     at_once(s.members, lambda host: host.sh("conclave adopt --yes"))

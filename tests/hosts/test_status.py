@@ -5,9 +5,9 @@ import json
 import re
 import time
 
-from tests.hosts import machines
+from tests.hosts import base_system, machines
 from tests.hosts.admin import CONFIG, PATIENT
-from tests.hosts.machines import at_once, eventually
+from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.scenario import live, scenario
 from tests.hosts.workspace import run
 from tests.lib import expect, expect_in
@@ -18,7 +18,7 @@ OURS = ("quorum", "split", "members", "redundancy", "learners", "access", "open"
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "app"])
+        super().__init__(groups, ["n1", "n2", "n3", "app"], base_system.with_conclave())
 
 
 def as_json(host, command):
@@ -54,7 +54,7 @@ def expect_advice_without_rescue(host, phrase):
 
 
 def fresh_cluster_has_no_warning(s):
-    at_once(s.hosts, lambda host: (host.boot(), host.install()))
+    at_once(s.hosts, Host.boot)
     tokens = json.loads(s.n1.sh("conclave init -w json 2>/dev/null"))
     at_once([s.n2, s.n3], lambda host: host.sh(f"conclave join {tokens['member_tokens'].pop()}"))
     s.app.sh(f"conclave join --proxy {tokens['proxy_token']}")

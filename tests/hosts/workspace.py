@@ -10,6 +10,7 @@ from tests.lib import BUILD, TOP, Failure
 
 WORK = BUILD / "hosts"
 DEBS = WORK / "debs"
+LAYERS = WORK / "layers"  # the files that the installation of packages adds to the hosts' root
 SCRATCH = Path("/run/hosts")  # in the mount namespace of one scenario
 
 
