@@ -16,13 +16,13 @@ from tests.lib import expect
 from tests.lib.wire import b64
 
 PREFIX = "/shop/load/"
-# The average pause between two writes through one proxy, or to one list of members. A shorter outage can go unnoticed.
-PAUSE_S = 0.2
+# The average pause between two writes through one proxy, of which a shorter outage can go unnoticed, and of a direct client.
+PROXY_PAUSE_S, DIRECT_PAUSE_S = 0.05, 0.2
 SHORTEST_PAUSE_S = 0.02
 
 
 class Client(threading.Thread):
-    def __init__(self, number, host, addresses, login, pause_s=PAUSE_S):
+    def __init__(self, number, host, addresses, login, pause_s):
         super().__init__(daemon=True)
         self.number, self.host, self.login, self.headers = number, host, login, {}
         self.connections = [http.client.HTTPConnection(address, 2379, timeout=60) for address in addresses]
@@ -93,10 +93,11 @@ class Load:
 
     def __init__(self, host, members, others=(), user=None, password=None):
         self.host, self.flags = host, f"--user {user}:{password}" if user else ""
-        ring, proxies = [member.address for member in members] * 3, [host, *others] * 5
-        places = [(host, ring[i:i + 3]) for i in range(4) if members] + [(h, ["127.0.0.1"]) for h in proxies[:5]]
+        ring, proxies = [member.address for member in members] * 3, ([host, *others] * 5)[:5]
         login = user and {"name": user, "password": password}
-        self.clients = [Client(i, *place, login, PAUSE_S * places.count(place)) for i, place in enumerate(places)]
+        self.clients = [Client(i, host, ring[i:i + 3], login, DIRECT_PAUSE_S) for i in range(4) if members]
+        for proxy in proxies:
+            self.clients.append(Client(len(self.clients), proxy, ["127.0.0.1"], login, PROXY_PAUSE_S * proxies.count(proxy)))
         self.excused = set()
         for client in self.clients:
             client.start()
