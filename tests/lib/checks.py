@@ -6,8 +6,8 @@ import threading
 import time
 
 WAIT_S = 30  # enough for a start or an election on a busy machine
-PAUSE_S, LONGEST_PAUSE_S = 0.02, 0.3
-PAUSE_PER_CPU, PAUSE_PER_WAIT = 12, 0.15
+FIRST_PAUSE_S, LATER_PAUSE_S, PAUSE_PER_WAIT = 0.02, 0.1, 0.15
+PAUSE_PER_CPU, LONGEST_PAUSE_S = 12, 0.3
 SHOWN_CHARACTERS = 2000
 _TRUE = object()
 _awaited = {}  # by thread: the descriptions of its waits, the outermost first
@@ -87,10 +87,10 @@ def _cpu_s():
     return time.thread_time() + children.ru_utime + children.ru_stime
 
 
-def until(what, predicate, timeout_s=WAIT_S, pause_s=PAUSE_S, despite=()):
+def until(what, predicate, timeout_s=WAIT_S, pause_s=None, despite=()):
     """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false.
-    Many tests poll at once, so the pauses grow with the time waited and with the predicate's cost, unless `pause_s` is below
-    its default."""
+    Without `pause_s`, the pauses grow during a long wait. An expensive predicate, such as one that starts a program, is polled
+    less often, unless `pause_s` is 0."""
     start = time.monotonic()
     with _awaiting(what):
         while True:
@@ -103,8 +103,8 @@ def until(what, predicate, timeout_s=WAIT_S, pause_s=PAUSE_S, despite=()):
             waited_s = time.monotonic() - start
             if waited_s > timeout_s:
                 raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
-            grown_s = min(max(PAUSE_PER_CPU * (_cpu_s() - cpu_s), PAUSE_PER_WAIT * waited_s), LONGEST_PAUSE_S)
-            time.sleep(pause_s if pause_s < PAUSE_S else max(pause_s, grown_s))
+            least_s = min(max(FIRST_PAUSE_S, PAUSE_PER_WAIT * waited_s), LATER_PAUSE_S) if pause_s is None else pause_s
+            time.sleep(least_s and max(least_s, min(PAUSE_PER_CPU * (_cpu_s() - cpu_s), LONGEST_PAUSE_S)))
 
 
 def throughout(what, predicate, seconds, pause_s=0.1):
