@@ -22,7 +22,7 @@ SHORTEST_PAUSE_S = 0.02
 
 
 class Client(threading.Thread):
-    def __init__(self, number, host, addresses, login, pause_s):
+    def __init__(self, number, host, addresses, login, pause_s=DIRECT_PAUSE_S):
         super().__init__(daemon=True)
         self.number, self.host, self.login, self.headers = number, host, login, {}
         self.connections = [http.client.HTTPConnection(address, 2379, timeout=60) for address in addresses]
@@ -95,7 +95,7 @@ class Load:
         self.host, self.flags = host, f"--user {user}:{password}" if user else ""
         ring, proxies = [member.address for member in members] * 3, ([host, *others] * 5)[:5]
         login = user and {"name": user, "password": password}
-        self.clients = [Client(i, host, ring[i:i + 3], login, DIRECT_PAUSE_S) for i in range(4) if members]
+        self.clients = [Client(i, host, ring[i:i + 3], login) for i in range(4) if members]
         for proxy in proxies:
             self.clients.append(Client(len(self.clients), proxy, ["127.0.0.1"], login, PROXY_PAUSE_S * proxies.count(proxy)))
         self.excused = set()

@@ -18,7 +18,7 @@ import urllib.request
 
 from tests.hosts.machines import eventually
 from tests.hosts.workspace import SCRATCH
-from tests.lib import Failure, expect, processes, throughout
+from tests.lib import Failure, expect, hold, processes, throughout
 from tests.lib.observation import Log
 from tests.lib.wire import b64
 
@@ -95,7 +95,7 @@ class Writer(threading.Thread):
 
     def run(self):
         for attempt in itertools.count(1):
-            time.sleep(self.pause_s)
+            hold("the writer pauses", self.pause_s)
             key, began = f"app/load/{self.address}/{attempt}", time.monotonic()
             try:
                 header = self.client.call("kv/put", key=b64(key), value=b64(key))["header"]
