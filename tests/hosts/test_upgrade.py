@@ -50,9 +50,9 @@ def keys(host):
 
 
 def registry(member):
-    """The hosts, clients and tokens, without the times at which the hosts were last seen."""
+    """The hosts, clients and tokens, without the times at which the hosts and a majority were last seen."""
     return [json.loads(member.sh(f"conclave {command} list -w json 2>/dev/null"),
-                       object_hook=lambda fields: {key: value for key, value in fields.items() if key != "seen"})
+                       object_hook=lambda fields: {key: value for key, value in fields.items() if key not in ("seen", "majority_at")})
             for command in ("cert", "token")]
 
 
@@ -111,6 +111,7 @@ def nothing_is_lost(s):
         host.wait("conclave status")
         expect(f"{host.name} has another key or CA", keys(host) == s.keys[host])
     for member in s.members:
+        eventually(f"{member.name} is in contact with a majority", lambda member=member: registry(member)[0]["has_majority"])
         old, new = s.registry[member], registry(member)
         expect(f"{member.name} lists\n{new}\ninstead of\n{old}", is_within(old, new))
     s.check_access()
