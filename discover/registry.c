@@ -159,8 +159,7 @@ static char *own_value(const struct discover_conf *conf, const struct url_list *
 {
     struct buf b = BUF_INIT;
 
-    for (size_t i = 0; i < urls->count; i++)
-        buf_appendf(&b, "%s%s=%s", i != 0 ? "," : "", conf->name, urls->items[i]);
+    url_list_put_member(&b, conf->name, urls);
     buf_append_u8(&b, 0);
     return (char *)b.data;
 }

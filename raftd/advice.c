@@ -126,8 +126,6 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
         steps);
 }
 
-/* The empty --config-file keeps out the package's file, which may be another member's and may list
- * members that are gone. */
 /* As in etcd, the list follows from any other name than "default". */
 static char *own_cluster_flag(const struct raftd_self *self)
 {
@@ -136,13 +134,14 @@ static char *own_cluster_flag(const struct raftd_self *self)
 
     if (strcmp(self->name, "default") != 0)
         return xstrdup("");
-    for (size_t i = 0; i < self->advertise_urls.count; i++)
-        buf_appendf(&flag, "%sdefault=%s", i > 0 ? "," : "", self->advertise_urls.items[i]);
+    url_list_put_member(&flag, self->name, &self->advertise_urls);
     buf_append_u8(&flag, '\0');
     word = advice_word((const char *)flag.data);
     return xasprintf(" --initial-cluster=%s", word);
 }
 
+/* The empty --config-file keeps out the package's file, which may be another member's and may list
+ * members that are gone. */
 char *raftd_advice_restore(const struct raftd_self *self)
 {
     bool has_wal_dir = *self->conf->wal_dir != '\0';

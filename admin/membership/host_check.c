@@ -101,7 +101,6 @@ static int check_reach(const char *dir, const char *own)
 static int check_member_dirs(const struct managed *m)
 {
     CLEANUP(closep) int lock = -1;
-
     const char *former =
         m->has_config ? admin_setting(&m->settings, "data-dir") : admin_path(ADMIN_STATE_DIR);
     const char *granted = strcmp(m->data_dir, former) != 0 ? m->data_dir : NULL;

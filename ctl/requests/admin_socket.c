@@ -32,10 +32,10 @@ char *admin_socket_url(void)
 const char *admin_socket_hint(const char *error)
 {
     CLEANUP(freep) char *config = xasprintf("%s/etc/conclave/conclave.yml", root_dir());
-    CLEANUP(freep) char *url = admin_socket_url();
+    CLEANUP(freep) char *url = NULL;
 
-    if (strstr(error, grpc_status_of_outcome(OUT_USER_EMPTY).text) == NULL || url != NULL ||
-        geteuid() != 0 || access(config, F_OK) < 0)
+    if (strstr(error, grpc_status_of_outcome(OUT_USER_EMPTY).text) == NULL || geteuid() != 0 ||
+        access(config, F_OK) < 0 || (url = admin_socket_url()) != NULL)
         return "";
     return "Root needs no login only on a host whose member runs. Repeat the command on such a "
            "host, or log in with --user.\n";

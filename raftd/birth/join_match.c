@@ -38,12 +38,6 @@ static void pair(struct boot_cluster *local, const struct raftd_members *remote,
     }
 }
 
-static void put_member(struct buf *out, const char *name, const struct url_list *urls)
-{
-    for (size_t i = 0; i < urls->count; i++)
-        buf_appendf(out, "%s%s=%s", out->len != 0 ? "," : "", name, urls->items[i]);
-}
-
 /* Appends the cluster's members that `local` lacks, and returns the size of the cluster. */
 static size_t put_missing(struct buf *out, const struct boot_cluster *local,
                           const struct raftd_members *remote)
@@ -57,9 +51,9 @@ static size_t put_missing(struct buf *out, const struct boot_cluster *local,
         size += !m->removed;
         /* The text must be usable in initial-cluster, where a name stands for one member. */
         if (!m->removed && !is_paired(local, m->id))
-            put_member(out,
-                       *m->name != '\0' && boot_cluster_find(local, m->name) == NULL ? m->name : id,
-                       &m->peer_urls);
+            url_list_put_member(
+                out, *m->name != '\0' && boot_cluster_find(local, m->name) == NULL ? m->name : id,
+                &m->peer_urls);
     }
     return size;
 }
@@ -77,7 +71,7 @@ int join_match(struct boot_cluster *local, const char *name, const struct raftd_
     size = put_missing(&missing, local, remote);
     for (size_t i = 0; i < local->count; i++)
         if (local->list[i].id == 0)
-            put_member(&extra, local->list[i].name, &local->list[i].urls);
+            url_list_put_member(&extra, local->list[i].name, &local->list[i].urls);
     if (missing.len == 0 && extra.len == 0)
         return 0;
     buf_appendf(&text, "error validating peerURLs: %s",

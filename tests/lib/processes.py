@@ -15,6 +15,11 @@ DYING_S = 10  # A hung disk can hold a killed process.
 _unrelated = {}  # the inode in /proc by pid; a later process with that pid gets another inode
 
 
+def library_settings():
+    """The variables with which the runner configures the sanitizers and OpenSSL, for a program that inherits no others."""
+    return {name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}
+
+
 def become_subreaper():
     """A forked child has to repeat this."""
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.lib import expect, until
+from tests.lib.processes import library_settings
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 SYSTEMCTL = """#!/bin/bash
@@ -78,7 +79,7 @@ class ManagedHost:
         (root / "bin/systemctl").chmod(0o755)
         self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}",
                     "CONCLAVE_BINDIR": str(PREFIX / "bin"), "CONCLAVE_LIBEXECDIR": str(PREFIX / "libexec/conclave"), **env,
-                    **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
+                    **library_settings()}
 
     def execute(self, *words, status=0):
         """Returns both outputs, as a terminal shows them. `exit_status` has the status."""

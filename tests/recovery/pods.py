@@ -14,6 +14,7 @@ from tests.lib import expect, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import START_S, Cluster, Member, Target
 from tests.lib.observation import Log
+from tests.lib.processes import library_settings
 from tests.lib.times import in_seconds
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
@@ -54,7 +55,7 @@ class Pod(Member):
                 **({"CONCLAVE_BOOTSTRAP_SNAPSHOT": SNAPSHOT} if self.cluster.restores else {}),
                 "CONCLAVE_ROOT": f"{self.dir}/{container}-root", "CONCLAVE_BINDIR": str(PREFIX / "bin"),
                 "CONCLAVE_LIBEXECDIR": str(PREFIX / "libexec/conclave"), "TMPDIR": f"{self.dir}/tmp", "PATH": os.environ["PATH"],
-                **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
+                **library_settings()}
 
     def args(self):
         return [CONCLAVE]

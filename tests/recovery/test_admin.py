@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket
+from tests.lib.processes import library_settings
 from tests.lib.wire.protobuf import msg
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
@@ -47,7 +48,7 @@ class Host:
         (root / "bin/systemctl").write_text(SYSTEMCTL.format(archive=PREFIX / "libexec/conclave/conclave-archive"))
         (root / "bin/systemctl").chmod(0o755)
         self.env = {"CONCLAVE_ROOT": str(root), "PATH": f"{root}/bin:{os.environ['PATH']}", "TMPDIR": str(root / "tmp"),
-                    **{name: value for name, value in os.environ.items() if name.endswith(("SAN_OPTIONS", "OPENSSL_CONF"))}}
+                    **library_settings()}
         cluster.start()
         subprocess.run(["age-keygen", "-o", root / "key"], check=True, capture_output=True)
         self.recipient = subprocess.check_output(["age-keygen", "-y", root / "key"], text=True).strip()

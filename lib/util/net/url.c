@@ -247,6 +247,12 @@ bool url_list_eq(const struct url_list *a, const struct url_list *b)
     return true;
 }
 
+void url_list_put_member(struct buf *out, const char *name, const struct url_list *l)
+{
+    for (size_t i = 0; i < l->count; i++)
+        buf_appendf(out, "%s%s=%s", out->len != 0 ? "," : "", name, l->items[i]);
+}
+
 char *url_list_join(const struct url_list *l)
 {
     size_t len = 1;

@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 
 enum { URL_LIST_MAX = 64, URL_BYTES_MAX = 1024 };
@@ -37,5 +38,7 @@ void url_list_add(struct url_list *l, struct bytes text);
 void url_list_fini(struct url_list *l);
 bool url_list_eq(const struct url_list *a, const struct url_list *b);
 char *url_list_join(const struct url_list *l); /* comma-separated; free() */
+/* Appends "name=URL" for each URL to a list in the form of initial-cluster. */
+void url_list_put_member(struct buf *out, const char *name, const struct url_list *l);
 
 #endif
